@@ -42,13 +42,13 @@ impl Backup {
     /// # Errors
     /// A description of the problem.
     pub fn keepers(&self) -> Result<Keepers, String> {
-        Ok(Cluster::restore(&self.state).map_err(|it| it.0)?.keepers())
+        Ok(Cluster::restore(&self.state).map_err(|error| error.0)?.keepers())
     }
 
     /// Returns true if `other` has changes that a restore took back, and deletion is still paused.
     #[must_use]
     pub fn is_restored_behind(&self, other: &Backup) -> bool {
-        let states = [self, other].map(|it| Cluster::restore(&it.state));
+        let states = [self, other].map(|backup| Cluster::restore(&backup.state));
         matches!(states, [Ok(own), Ok(theirs)] if own.is_restored_behind(&theirs, other.index))
     }
 

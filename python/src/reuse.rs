@@ -94,7 +94,7 @@ impl Reuse {
     ) -> PyResult<Reused> {
         let job = id(job)?;
         let prints = prints.to_vec();
-        let old = old.into_iter().map(|it| earlier(&it)).collect::<PyResult<Vec<_>>>()?;
+        let old = old.into_iter().map(|job| earlier(&job)).collect::<PyResult<Vec<_>>>()?;
         let by = if by == "rows" { ReuseBy::Rows } else { ReuseBy::Tasks };
         Ok(Reused(self.0.run(py, move |client| client.reuse_calls(job, &prints, by, &old))?.into()))
     }

@@ -26,7 +26,7 @@ pub enum When {
 
 /// Asks for a checkpoint, and waits until it is recorded or found not to be due.
 pub fn request(socket: &Path, when: When) -> io::Result<()> {
-    let mut stream = by_short_path(socket, |it| UnixStream::connect(it))?;
+    let mut stream = by_short_path(socket, |path| UnixStream::connect(path))?;
     let mut reply = String::new();
     stream.write_all(&[when as u8])?;
     stream.read_to_string(&mut reply)?;

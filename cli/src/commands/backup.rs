@@ -61,8 +61,8 @@ pub(super) fn refill(place: &BackupPlace, cluster: &ClusterArgs) -> Result<(), F
 
 fn bar(stop: Stop) -> Progress {
     let bar = progress::Progress::walk();
-    Box::new(move |it| {
-        bar.show_walk(it.block_count, it.byte_count);
+    Box::new(move |tally| {
+        bar.show_walk(tally.block_count, tally.byte_count);
         !stop.is_requested()
     })
 }
@@ -89,7 +89,7 @@ pub(super) fn restore(
     let saved = SavedState::open(address(place))?;
     let (backup, old) = saved.read()?;
     let Restored { cluster, address } =
-        master::restore(config, &backup, old.clone().map(|it| it.key), kind)
+        master::restore(config, &backup, old.clone().map(|old| old.key), kind)
             .context(|| "restore into an empty data folder".into())?;
     let taken = date(Duration::from_secs(backup.taken_s));
     output::note(

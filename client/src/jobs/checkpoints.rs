@@ -72,6 +72,6 @@ impl Client {
         ];
         let note =
             |(count, text)| format!("{count} {} {text}", if count == 1 { "task" } else { "tasks" });
-        Ok(notes.into_iter().filter(|it| it.0 > 0).map(note).collect())
+        Ok(notes.into_iter().filter(|(count, _)| *count > 0).map(note).collect())
     }
 }

@@ -272,7 +272,7 @@ impl Lineage {
         let mut all: Vec<Portion> = Vec::new();
         for (OutcomeRun { tasks, .. }, part) in self.outcomes(tasks) {
             let first = tasks.start;
-            let start = self.locate(tasks.start).1.0;
+            let (_, TaskIndex(start)) = self.locate(tasks.start);
             let end = start + (tasks.end - first);
             match all.last_mut().filter(|last| last.part == part) {
                 Some(last) => last.tasks.end = end,

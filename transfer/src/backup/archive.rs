@@ -44,15 +44,22 @@ pub(super) struct Pack {
     is_needed: bool,
 }
 
+/// The pack that new blocks are added to. It is only in memory.
+#[derive(Default)]
+struct OpenPack {
+    entries: Vec<Entry>,
+    bytes: Vec<u8>,
+}
+
 /// The packs in one place.
 pub(super) struct Archive<'a> {
     pub(super) place: Place<'a>,
     /// The names that were there at the start.
-    found: BTreeSet<String>,
+    old_names: BTreeSet<String>,
     pub(super) packs: Vec<Pack>,
     /// The position of each block's pack. That of the open pack is past the end.
     pub(super) blocks: BTreeMap<BlockId, usize>,
-    open: (Vec<Entry>, Vec<u8>),
+    open: OpenPack,
     /// The packs that are cut off or damaged, as far as they were looked at.
     pub(super) damaged: BTreeSet<String>,
 }
@@ -67,48 +74,45 @@ impl<'a> Archive<'a> {
     pub(super) fn open(place: Place<'a>, verifies: bool) -> Result<Archive<'a>> {
         let mut lengths = place.list()?;
         lengths.retain(|name, _| ending(name).is_some());
-        let named = |wanted| lengths.keys().filter(move |name| ending(name) == Some(wanted));
-        let mut listed: BTreeMap<String, Pack> = BTreeMap::new();
-        for name in named("index") {
-            let bytes = place.get(name)?.filter(|bytes| index_name(bytes) == *name);
-            let packs: Vec<Pack> =
-                bytes.and_then(|bytes| postcard::from_bytes(&bytes).ok()).unwrap_or_default();
-            listed.extend(
-                packs
-                    .into_iter()
-                    .map(|pack| (pack.name.clone(), Pack { index: Some(name.clone()), ..pack })),
-            );
+        let names_with = |wanted| lengths.keys().filter(move |name| ending(name) == Some(wanted));
+        let mut indexed = BTreeMap::new();
+        for name in names_with("index") {
+            for pack in read_index(place, name)? {
+                indexed.insert(pack.name.clone(), pack);
+            }
         }
-        let (packs, blocks, open, damaged) = Default::default();
         let mut archive = Archive {
             place,
-            found: lengths.keys().cloned().collect(),
-            packs,
-            blocks,
-            open,
-            damaged,
+            old_names: lengths.keys().cloned().collect(),
+            packs: Vec::new(),
+            blocks: BTreeMap::new(),
+            open: OpenPack::default(),
+            damaged: BTreeSet::new(),
         };
-        for name in named("pack") {
-            let mut pack = match listed.remove(name) {
+        for name in names_with("pack") {
+            let mut pack = match indexed.remove(name) {
                 Some(pack) => pack,
                 None => Pack { name: name.clone(), length: lengths[name], ..Pack::default() },
             };
-            let mut is_whole = pack.length == lengths[name];
+            let mut is_intact = pack.length == lengths[name];
             if verifies || pack.index.is_none() {
                 let bytes = place.get(name)?.unwrap_or_default();
                 pack.entries = entries_of(&bytes).unwrap_or_default();
-                is_whole &=
-                    !pack.entries.is_empty() && pack.sound(&bytes).count() == pack.entries.len();
+                let intact_count = pack.intact_blocks(&bytes).count();
+                is_intact &= intact_count > 0 && intact_count == pack.entries.len();
             }
-            if !is_whole {
+            if is_intact {
+                for entry in &pack.entries {
+                    let other_pack = archive.blocks.insert(entry.block, archive.packs.len());
+                    // A block is only saved again if its pack is damaged. Find out which one that is.
+                    if other_pack.is_some() && !verifies {
+                        return Archive::open(place, true);
+                    }
+                }
+            } else {
                 archive.damaged.insert(name.clone());
             }
-            for entry in pack.entries.iter().filter(|_| is_whole) {
-                // A block is only saved again if its pack is damaged. Find out which one that is.
-                if archive.blocks.insert(entry.block, archive.packs.len()).is_some() && !verifies {
-                    return Archive::open(place, true);
-                }
-            }
+            // A refill still takes the intact blocks of a damaged pack.
             archive.packs.push(pack);
         }
         Ok(archive)
@@ -121,14 +125,17 @@ impl<'a> Archive<'a> {
 
     /// Returns true if the archive has a block, and then keeps it for the new backup.
     pub(super) fn keep(&mut self, block: BlockId) -> bool {
-        let Some(&at) = self.blocks.get(&block) else { return false };
-        self.packs.get_mut(at).into_iter().for_each(|pack| pack.is_needed = true);
+        let Some(&position) = self.blocks.get(&block) else { return false };
+        // The open pack is not listed yet, and is needed anyway.
+        if let Some(pack) = self.packs.get_mut(position) {
+            pack.is_needed = true;
+        }
         true
     }
 
     /// Adds a block to the open pack. Returns true if that is full.
     pub(super) fn add(&mut self, entry: Entry, content: &[u8]) -> bool {
-        let (entries, bytes) = &mut self.open;
+        let OpenPack { entries, bytes } = &mut self.open;
         if entries.is_empty() {
             bytes.reserve(PACK_BYTES + proto::limits::BLOCK_BYTES);
             bytes.extend_from_slice(MAGIC);
@@ -141,7 +148,7 @@ impl<'a> Archive<'a> {
 
     /// Closes the open pack, unless it is empty. The caller writes the bytes under the name.
     pub(super) fn close_pack(&mut self) -> Result<Option<(String, Vec<u8>)>> {
-        let (entries, mut bytes) = std::mem::take(&mut self.open);
+        let OpenPack { entries, mut bytes } = std::mem::take(&mut self.open);
         if entries.is_empty() {
             return Ok(None);
         }
@@ -157,41 +164,56 @@ impl<'a> Archive<'a> {
     /// Makes sure that every needed pack is there, and has an index. The new state may follow.
     pub(super) fn complete(&mut self) -> Result<()> {
         let lengths = self.place.list()?;
-        let needed = self.packs.iter().filter(|pack| pack.is_needed);
-        if let Some(gone) =
-            needed.into_iter().find(|pack| lengths.get(&pack.name) != Some(&pack.length))
-        {
-            fail!("the pack {} was removed or changed during the backup", gone.name);
+        for pack in self.packs.iter().filter(|pack| pack.is_needed) {
+            if lengths.get(&pack.name) != Some(&pack.length) {
+                fail!("the pack {} was removed or changed during the backup", pack.name);
+            }
         }
-        let mut rest =
+        let mut unindexed =
             self.packs.iter_mut().filter(|pack| pack.is_needed && pack.index.is_none()).peekable();
-        while rest.peek().is_some() {
+        while unindexed.peek().is_some() {
             let mut packs = Vec::new();
             let mut count = 0;
-            while let Some(pack) = rest.next_if(|_| count < INDEX_ENTRIES) {
+            while let Some(pack) = unindexed.next_if(|_| count < INDEX_ENTRIES) {
                 count += pack.entries.len();
                 packs.push(pack);
             }
             let bytes = postcard::to_stdvec(&packs)?;
             let name = index_name(&bytes);
             self.place.put(&name, bytes)?;
-            packs.into_iter().for_each(|pack| pack.index = Some(name.clone()));
+            for pack in packs {
+                pack.index = Some(name.clone());
+            }
         }
         Ok(())
     }
 
-    /// Deletes what only earlier backups needed, while `is_alone` holds. The new state must be durable.
-    pub(super) fn prune(mut self, is_alone: impl Fn() -> bool) -> Result<()> {
+    /// Deletes what only earlier backups needed. The new state must be durable.
+    pub(super) fn prune(self, may_delete: impl Fn() -> bool) -> Result<()> {
+        let mut unneeded = self.old_names;
         for pack in self.packs.iter().filter(|pack| pack.is_needed) {
-            pack.index.iter().chain([&pack.name]).for_each(|name| _ = self.found.remove(name));
+            unneeded.remove(&pack.name);
+            if let Some(index) = &pack.index {
+                unneeded.remove(index);
+            }
         }
-        self.found.iter().take_while(|_| is_alone()).try_for_each(|name| self.place.remove(name))
+        for name in unneeded {
+            // Another backup may get the lock meanwhile, and rely on these packs.
+            if !may_delete() {
+                break;
+            }
+            self.place.remove(&name)?;
+        }
+        Ok(())
     }
 }
 
 impl Pack {
     /// Returns those blocks in the pack's bytes that match their digests.
-    pub(super) fn sound<'b>(&self, bytes: &'b [u8]) -> impl Iterator<Item = (Entry, &'b [u8])> {
+    pub(super) fn intact_blocks<'b>(
+        &self,
+        bytes: &'b [u8],
+    ) -> impl Iterator<Item = (Entry, &'b [u8])> {
         let mut rest = bytes.get(MAGIC.len()..).unwrap_or_default();
         let all = self
             .entries
@@ -199,6 +221,18 @@ impl Pack {
             .map_while(move |entry| Some((*entry, rest.split_off(..entry.length as usize)?)));
         all.filter(|(entry, content)| verify(entry.kind, entry.block, content).is_ok())
     }
+}
+
+/// Returns no packs for a damaged index, so that they are read themselves.
+fn read_index(place: Place<'_>, name: &str) -> Result<Vec<Pack>> {
+    let Some(bytes) = place.get(name)?.filter(|bytes| index_name(bytes) == name) else {
+        return Ok(Vec::new());
+    };
+    let mut packs: Vec<Pack> = postcard::from_bytes(&bytes).unwrap_or_default();
+    for pack in &mut packs {
+        pack.index = Some(name.to_owned());
+    }
+    Ok(packs)
 }
 
 fn entries_of(pack: &[u8]) -> Option<Vec<Entry>> {

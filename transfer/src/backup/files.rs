@@ -42,7 +42,7 @@ impl Tally {
 type Writers<'s> = VecDeque<ScopedJoinHandle<'s, Result<()>>>;
 
 impl<'a> Archive<'a> {
-    /// Copies the blocks that the keepers need and that the archive lacks. Fails as soon as `progress`
+    /// Copies the blocks that names and jobs need and that the archive lacks. Fails as soon as `progress`
     /// returns false.
     pub(super) fn save(
         &mut self,
@@ -50,25 +50,30 @@ impl<'a> Archive<'a> {
         keepers: &Keepers,
         progress: &mut dyn FnMut(Tally) -> bool,
     ) -> Result<Copied> {
-        let mut go_on = |tally| {
-            progress(tally).then_some(()).ok_or_else(|| Error::Failed("interrupted".into()))
+        let mut report = |tally| {
+            if progress(tally) { Ok(()) } else { Err(Error::Failed("interrupted".into())) }
         };
         std::thread::scope(|scope| {
             let mut tally = Tally::default();
             let mut writers = Writers::new();
             let checkup = client.check_keepers(keepers, Depth::Count, &mut |blocks| {
-                go_on(tally)?;
-                let new = blocks
-                    .iter()
-                    .filter(|(it, replicas)| !self.keep(it.block) && replicas.found > 0);
-                fetch(client, &new.copied().collect::<Vec<_>>(), &mut |entry, content| {
-                    tally.add(content);
-                    go_on(tally)?;
-                    if self.add(entry, content) {
-                        self.write_pack(scope, &mut writers, WRITERS)
-                    } else {
-                        Ok(())
+                report(tally)?;
+                let mut new = Vec::new();
+                for &(source, replicas) in blocks {
+                    // The archive may have the last copy of a lost block, so that is kept too.
+                    let is_saved = self.keep(source.block);
+                    if !is_saved && replicas.found > 0 {
+                        new.push((source, replicas));
                     }
+                }
+                fetch(client, &new, &mut |entry, content| {
+                    tally.add(content);
+                    report(tally)?;
+                    let is_full = self.add(entry, content);
+                    if is_full {
+                        self.write_pack(scope, &mut writers, WRITERS)?;
+                    }
+                    Ok(())
                 })
             })?;
             self.write_pack(scope, &mut writers, 0)?;
@@ -87,16 +92,16 @@ impl<'a> Archive<'a> {
         'a: 's,
     {
         let place = self.place;
-        writers.extend(
-            self.close_pack()?.map(|(name, bytes)| scope.spawn(move || place.put(&name, bytes))),
-        );
+        if let Some((name, bytes)) = self.close_pack()? {
+            writers.push_back(scope.spawn(move || place.put(&name, bytes)));
+        }
         let mut oldest = writers.drain(..writers.len().saturating_sub(most));
         oldest.try_for_each(|writer| {
             writer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
     }
 
-    /// Stores the blocks that the keepers miss. A tree that is back shows further ones, so this walks
+    /// Stores the blocks that names and jobs miss. A tree that is back shows further ones, so this walks
     /// until nothing more comes back.
     pub(super) fn refill(
         &mut self,
@@ -110,12 +115,16 @@ impl<'a> Archive<'a> {
             let mut missing = BTreeSet::new();
             let before = tally.block_count;
             let checkup = client.check_keepers::<Error>(keepers, Depth::Count, &mut |blocks| {
-                let absent = blocks.iter().filter(|(_, it)| it.found == 0).map(|(it, _)| it.block);
-                missing.extend(absent.filter(|block| tried.insert(*block)));
+                for (source, replicas) in blocks {
+                    // Each block is tried once, so that the walks end.
+                    if replicas.found == 0 && tried.insert(source.block) {
+                        missing.insert(source.block);
+                    }
+                }
                 Ok(())
             })?;
-            for at in 0..self.packs.len() {
-                self.refill_from(client, at, &mut missing, &mut tally)?;
+            for position in 0..self.packs.len() {
+                self.refill_from(client, position, &mut missing, &mut tally)?;
                 progress(tally);
             }
             if tally.block_count == before {
@@ -127,11 +136,11 @@ impl<'a> Archive<'a> {
     fn refill_from(
         &mut self,
         client: &Client,
-        at: usize,
+        position: usize,
         missing: &mut BTreeSet<BlockId>,
         tally: &mut Tally,
     ) -> Result<()> {
-        let pack = &self.packs[at];
+        let pack = &self.packs[position];
         let has_any = |missing: &BTreeSet<BlockId>| {
             pack.entries.iter().any(|entry| missing.contains(&entry.block))
         };
@@ -140,7 +149,10 @@ impl<'a> Archive<'a> {
         }
         let bytes = self.place.get(&pack.name)?.unwrap_or_default();
         let mut puts = VecDeque::new();
-        for (entry, content) in pack.sound(&bytes).filter(|(it, _)| missing.remove(&it.block)) {
+        for (entry, content) in pack.intact_blocks(&bytes) {
+            if !missing.remove(&entry.block) {
+                continue;
+            }
             puts.push_back(client.with_replicas(entry.replica_count).begin_put_block(
                 entry.block,
                 entry.kind,
@@ -151,8 +163,13 @@ impl<'a> Archive<'a> {
                 put.wait()??;
             }
         }
-        self.damaged.extend(has_any(missing).then(|| pack.name.clone()));
-        puts.into_iter().try_for_each(|put| Ok(put.wait()?.map(drop)?))
+        if has_any(missing) {
+            self.damaged.insert(pack.name.clone());
+        }
+        for put in puts {
+            put.wait()??;
+        }
+        Ok(())
     }
 }
 
@@ -168,20 +185,20 @@ fn fetch(
     loop {
         while window.len() < WINDOW_BLOCKS
             && window_bytes < WINDOW_BYTES
-            && let Some((it, replicas)) = rest.next()
+            && let Some((source, replicas)) = rest.next()
         {
-            window_bytes += it.length;
+            window_bytes += source.length;
             window.push_back((
-                it,
+                source,
                 replicas,
-                client.begin_block(it.block, Some(it.kind), Some(it.length)),
+                client.begin_block(source.block, Some(source.kind), Some(source.length)),
             ));
         }
-        let Some((it, replicas, pending)) = window.pop_front() else { return Ok(()) };
+        let Some((source, replicas, pending)) = window.pop_front() else { return Ok(()) };
         let content = pending.wait()??;
-        window_bytes -= it.length;
+        window_bytes -= source.length;
         let length = content.len() as u32;
         let replica_count = replicas.wanted;
-        each(Entry { block: it.block, kind: it.kind, length, replica_count }, &content)?;
+        each(Entry { block: source.block, kind: source.kind, length, replica_count }, &content)?;
     }
 }

@@ -19,21 +19,25 @@ impl Place<'_> {
     /// Returns the names with their lengths.
     pub(super) fn list(self) -> Result<BTreeMap<String, u64>> {
         let list = |folder: &Path| {
-            let entries = optional(folder.read_dir())?.into_iter().flatten();
+            let entries = unless_missing(folder.read_dir())?.into_iter().flatten();
             let entry = |file: std::fs::DirEntry| {
                 Ok((file.file_name().to_string_lossy().into(), file.path().metadata()?.len()))
             };
-            entries.filter_map(|listed| optional(listed.and_then(entry)).transpose()).collect()
+            entries
+                .filter_map(|listed| unless_missing(listed.and_then(entry)).transpose())
+                .collect()
         };
         match self {
-            Place::Folder(folder) => at(folder, "", list),
+            Place::Folder(folder) => with_path(folder, "", list),
             Place::S3(vault) => vault.list(),
         }
     }
 
     pub(super) fn get(self, name: &str) -> Result<Option<Vec<u8>>> {
         match self {
-            Place::Folder(folder) => at(folder, name, |path| optional(std::fs::read(path))),
+            Place::Folder(folder) => {
+                with_path(folder, name, |path| unless_missing(std::fs::read(path)))
+            }
             Place::S3(vault) => vault.get(name),
         }
     }
@@ -41,7 +45,7 @@ impl Place<'_> {
     /// Writes all bytes durably, or none under this name.
     pub(super) fn put(self, name: &str, bytes: Vec<u8>) -> Result<()> {
         match self {
-            Place::Folder(folder) => at(folder, name, |path| {
+            Place::Folder(folder) => with_path(folder, name, |path| {
                 std::fs::DirBuilder::new()
                     .recursive(true)
                     .mode(0o700)
@@ -54,19 +58,19 @@ impl Place<'_> {
 
     pub(super) fn remove(self, name: &str) -> Result<()> {
         match self {
-            Place::Folder(folder) => at(folder, name, |path| std::fs::remove_file(path)),
+            Place::Folder(folder) => with_path(folder, name, |path| std::fs::remove_file(path)),
             Place::S3(vault) => vault.remove(name),
         }
     }
 }
 
 /// Acts on a file of a backup, and puts its path into an error.
-fn at<T>(folder: &Path, name: &str, act: impl FnOnce(&Path) -> io::Result<T>) -> Result<T> {
+fn with_path<T>(folder: &Path, name: &str, act: impl FnOnce(&Path) -> io::Result<T>) -> Result<T> {
     let path = folder.join(BLOCKS).join(name);
     act(&path).map_err(|error| Error::from(error).at(path.display()))
 }
 
-fn optional<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),

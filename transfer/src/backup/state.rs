@@ -12,7 +12,7 @@ use remuda::remote::error::{Error, Result};
 
 use super::archive::Archive;
 use super::place::Place;
-use super::vault::Vault;
+use super::vault::{Files, Vault};
 
 /// The name of the state's file in the folder of a backup.
 const STATE_FILE: &str = "state";
@@ -53,8 +53,14 @@ pub struct Written {
 /// The masters' state in the place of a backup.
 pub struct SavedState<'a> {
     pub(super) name: &'a Path,
-    /// For a backup in S3, its vault and a temporary folder with its files.
-    remote: Option<(Vault, tempfile::TempDir)>,
+    remote: Option<Remote>,
+}
+
+/// A backup in S3.
+struct Remote {
+    vault: Vault,
+    /// Its decrypted [`FILES`].
+    copy: tempfile::TempDir,
 }
 
 impl<'a> SavedState<'a> {
@@ -63,18 +69,19 @@ impl<'a> SavedState<'a> {
         let Some(vault) = address.vault()? else { return Ok(SavedState { name, remote: None }) };
         let failed = |error| Error::cannot("copy the backup to a temporary folder", &error);
         let folder = tempfile::tempdir().map_err(failed)?;
-        for (name, bytes) in vault.read()?.iter().filter(|it| FILES.contains(&&**it.0)) {
+        for (name, bytes) in vault.read()?.iter().filter(|(name, _)| FILES.contains(&name.as_str()))
+        {
             keys::write_private(&folder.path().join(name), bytes).map_err(failed)?;
         }
-        Ok(SavedState { name, remote: Some((vault, folder)) })
+        Ok(SavedState { name, remote: Some(Remote { vault, copy: folder }) })
     }
 
     fn folder(&self) -> &Path {
-        self.remote.as_ref().map_or(self.name, |(_, copy)| copy.path())
+        self.remote.as_ref().map_or(self.name, |remote| remote.copy.path())
     }
 
     pub(super) fn place(&self) -> Place<'_> {
-        self.remote.as_ref().map_or(Place::Folder(self.name), |(vault, _)| Place::S3(vault))
+        self.remote.as_ref().map_or(Place::Folder(self.name), |remote| Place::S3(&remote.vault))
     }
 
     /// Keys that may not list the place cannot have made a backup with files.
@@ -97,13 +104,12 @@ impl<'a> SavedState<'a> {
 
     /// Fails if the place holds anything but an older backup of the same cluster.
     pub(super) fn refuse_other(&self, backup: &Backup) -> Result<()> {
-        let [state, key] = FILES.map(|name| self.folder().join(name));
-        let (what, hint) = match std::fs::read(&state)
-            .ok()
-            .and_then(|bytes| Backup::decode(&bytes).ok())
-        {
-            Some(it) if it.cluster != backup.cluster => ("other data", "choose an empty folder"),
-            Some(it) if backup.is_restored_behind(&it) => (
+        let state = self.folder().join(STATE_FILE);
+        let key = self.folder().join(keys::NODE_FILE);
+        let old = std::fs::read(&state).ok().and_then(|bytes| Backup::decode(&bytes).ok());
+        let (what, hint) = match old {
+            Some(old) if old.cluster != backup.cluster => ("other data", "choose an empty folder"),
+            Some(old) if backup.is_restored_behind(&old) => (
                 "a newer backup than the one that this cluster was restored from",
                 "choose another place, or accept the loss: remuda cluster resume-deletion",
             ),
@@ -146,12 +152,12 @@ impl<'a> SavedState<'a> {
                 );
             }
         }
-        if let Some((vault, _)) = &self.remote {
-            let paths = FILES.into_iter().map(|name| (name, folder.join(name)));
-            let files = paths
-                .filter(|(_, path)| path.exists())
-                .map(|(name, path)| Ok((name.into(), std::fs::read(path)?)));
-            vault.write(&files.collect::<std::io::Result<_>>().map_err(failed)?)?;
+        if let Some(remote) = &self.remote {
+            let mut files = Files::new();
+            for name in FILES.into_iter().filter(|name| folder.join(name).exists()) {
+                files.insert(name.to_owned(), std::fs::read(folder.join(name)).map_err(failed)?);
+            }
+            remote.vault.write(&files)?;
         }
         Ok(Written { byte_count: bytes.len() as u64, index: backup.index })
     }

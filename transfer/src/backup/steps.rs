@@ -33,6 +33,7 @@ impl SavedState<'_> {
             let text = format!("{} holds a backup with files", self.name.display());
             return Err(Error::Invalid(text).hint("add --files, or choose another place"));
         }
+        // A hold pauses garbage collection. Masters before format 4 have none.
         let backup =
             if has_holds(client)? { with_hold(client, || fetch(client)) } else { fetch(client) }?;
         self.refuse_other(&backup)?;
@@ -52,7 +53,7 @@ impl SavedState<'_> {
             let text = "a backup with files needs data format 4".into();
             return Err(Error::Failed(text).hint("upgrade all masters"));
         }
-        let turn = await_turn(client, note)?;
+        let lock = await_turn(client, note)?;
         let mut archive = Archive::open(self.place(), verifies)?;
         note_damaged(&archive, note);
         let progress = begin()?;
@@ -69,9 +70,9 @@ impl SavedState<'_> {
             note(&format!("the backup may lack data that was given up: {given_up}"));
         }
         // A damaged pack may have the last copies of lost files, and behind a lost tree, any pack may.
-        let is_known = (given_up.is_empty() || archive.damaged.is_empty())
+        let knows_needed_packs = (given_up.is_empty() || archive.damaged.is_empty())
             && checkup.harmed.iter().all(|harmed| !harmed.hides_more);
-        if let Err(error) = archive.prune(|| is_known && turn.token().is_some()) {
+        if let Err(error) = archive.prune(|| knows_needed_packs && lock.token().is_some()) {
             note(&format!("the backup is whole, but blocks of earlier ones stay: {error}"));
         }
         Ok((written, tally))
@@ -104,7 +105,11 @@ pub fn refill(
 ) -> Result<(Tally, Result<()>)> {
     let vault = address.vault()?;
     // A refill needs no state, but an unreadable one shows a wrong key.
-    vault.iter().filter_map(|vault| vault.read().err()).for_each(|error| note(&error.to_string()));
+    if let Some(vault) = &vault
+        && let Err(error) = vault.read()
+    {
+        note(&error.to_string());
+    }
     let mut archive =
         Archive::open(vault.as_ref().map_or(Place::Folder(address.folder), Place::S3), false)?;
     let (keepers, may_report) = client.keepers()?;
@@ -132,8 +137,7 @@ fn refuse_missing(copied: &Copied, who: &str) -> Result<()> {
 }
 
 fn note_damaged(archive: &Archive<'_>, note: &mut dyn FnMut(&str)) {
-    archive
-        .damaged
-        .iter()
-        .for_each(|name| note(&format!("blocks/{name} in the backup is damaged")));
+    for name in &archive.damaged {
+        note(&format!("blocks/{name} in the backup is damaged"));
+    }
 }

@@ -21,6 +21,9 @@ const MAGIC: &[u8] = b"RmdSeal\x01";
 
 const PACK_MAGIC: &[u8] = b"RmdSeal\x02";
 
+/// Each state has a new salt, and so a key that is used once. Its nonce can thus be fixed.
+const STATE_NONCE: [u8; 12] = [0; 12];
+
 const ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).expect("it is not zero");
 
 /// The bytes that the encryption adds to a pack: the magic, the salt, the nonce and the tag.
@@ -64,12 +67,10 @@ impl Vault {
         Ok(Vault { location, blocks, bucket, key, derived: Mutex::default() })
     }
 
-    /// Each backup has a new salt, and so a key that is used once. The nonce can thus be fixed.
-    fn cipher(&self, salt: &[u8; 16]) -> (LessSafeKey, Nonce) {
+    fn derive_key(&self, salt: &[u8; 16]) -> LessSafeKey {
         let mut key = [0; 32];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ROUNDS, salt, &self.key, &mut key);
-        let key = UnboundKey::new(&CHACHA20_POLY1305, &key).expect("the length fits");
-        (LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12]))
+        LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("the length fits"))
     }
 
     /// Returns no files if there is no backup.
@@ -77,17 +78,18 @@ impl Vault {
         let Some(bytes) = self.fetch().map_err(|error| error.at(&self.location))? else {
             return Ok(Files::new());
         };
-        let opened = bytes.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk).and_then(
-            |(salt, rest)| {
-                let (key, nonce) = self.cipher(salt);
-                postcard::from_bytes(
-                    key.open_in_place(nonce, Aad::empty(), &mut rest.to_vec()).ok()?,
-                )
-                .ok()
-            },
-        );
-        let Some(files) = opened else { fail!("{} has another key, or is damaged", self.location) };
+        let Some(files) = self.decrypt_state(&bytes) else {
+            fail!("{} has another key, or is damaged", self.location)
+        };
         Ok(files)
+    }
+
+    fn decrypt_state(&self, sealed: &[u8]) -> Option<Files> {
+        let (salt, encrypted) = sealed.strip_prefix(MAGIC)?.split_first_chunk()?;
+        let nonce = Nonce::assume_unique_for_key(STATE_NONCE);
+        let mut bytes = encrypted.to_vec();
+        let plain = self.derive_key(salt).open_in_place(nonce, Aad::empty(), &mut bytes).ok()?;
+        postcard::from_bytes(plain).ok()
     }
 
     fn fetch(&self) -> Result<Option<Vec<u8>>> {
@@ -110,7 +112,8 @@ impl Vault {
     pub(super) fn write(&self, files: &Files) -> Result<()> {
         let salt = node::random::bits()?.to_le_bytes();
         let mut bytes = postcard::to_stdvec(files)?;
-        let (key, nonce) = self.cipher(&salt);
+        let key = self.derive_key(&salt);
+        let nonce = Nonce::assume_unique_for_key(STATE_NONCE);
         key.seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes).expect("it is below 256 GiB");
         let part = Part { key: self.location.key.clone(), of: None };
         let written = self.bucket.write(&part, [MAGIC, &salt, &bytes].concat());
@@ -134,18 +137,22 @@ impl Vault {
     /// Returns `None` if the object is gone, is damaged or has another key.
     pub(super) fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
         let location = self.blocks.join(name);
-        let found = self.bucket.find(&location.key);
-        let sealed = found.and_then(|found| found.map(|object| self.download(&object)).transpose());
-        Ok(sealed.map_err(|error| error.at(&location))?.and_then(|sealed| {
-            let (salt, rest) = sealed.strip_prefix(PACK_MAGIC)?.split_first_chunk()?;
-            let (nonce, rest) = rest.split_first_chunk()?;
-            let nonce = Nonce::assume_unique_for_key(*nonce);
-            let mut bytes = rest.to_vec();
-            let length =
-                self.pack_key(*salt).open_in_place(nonce, Aad::from(name), &mut bytes).ok()?.len();
-            bytes.truncate(length);
-            Some(bytes)
-        }))
+        let located = |error: Error| error.at(&location);
+        let Some(object) = self.bucket.find(&location.key).map_err(located)? else {
+            return Ok(None);
+        };
+        Ok(self.decrypt_pack(name, &self.download(&object).map_err(located)?))
+    }
+
+    fn decrypt_pack(&self, name: &str, sealed: &[u8]) -> Option<Vec<u8>> {
+        let (salt, rest) = sealed.strip_prefix(PACK_MAGIC)?.split_first_chunk()?;
+        let (nonce, rest) = rest.split_first_chunk()?;
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let mut bytes = rest.to_vec();
+        let length =
+            self.pack_key(*salt).open_in_place(nonce, Aad::from(name), &mut bytes).ok()?.len();
+        bytes.truncate(length);
+        Some(bytes)
     }
 
     pub(super) fn put(&self, name: &str, mut bytes: Vec<u8>) -> Result<()> {
@@ -172,6 +179,6 @@ impl Vault {
 
     fn pack_key(&self, salt: [u8; 16]) -> LessSafeKey {
         let mut derived = self.derived.lock();
-        derived.entry(salt).or_insert_with(|| self.cipher(&salt).0).clone()
+        derived.entry(salt).or_insert_with(|| self.derive_key(&salt)).clone()
     }
 }

@@ -198,7 +198,8 @@ impl JobOutputsInput {
         to: &Path,
         modified: ModificationTime,
         notes: &mut Vec<String>,
-        (provider, shown): (&Inputs, &mut Vec<Shown>),
+        provider: &Inputs,
+        shown: &mut Vec<Shown>,
     ) -> Result<TaskResults, InputError> {
         let mut own_folder = None;
         let (at, cut) = match self.shared.clone() {

@@ -53,7 +53,10 @@ struct WatchedEntry {
 /// A ctime in seconds and nanoseconds: the last change of content, entries, attributes or metadata.
 /// Programs cannot set it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Changed(i64, u64);
+pub(crate) struct Changed {
+    seconds: i64,
+    nanoseconds: u64,
+}
 
 impl Changed {
     /// Returns the ctime of a path, if any later change would alter it.
@@ -63,14 +66,14 @@ impl Changed {
     }
 
     fn of(found: &Stat) -> Changed {
-        Changed(found.st_ctime, found.st_ctime_nsec)
+        Changed { seconds: found.st_ctime, nanoseconds: found.st_ctime_nsec }
     }
 
     /// Returns `self` if any change after `now` would get a different ctime. This never holds on
     /// file systems that store whole seconds.
     fn settled(self, now: i128) -> Option<Changed> {
-        let at = i128::from(self.0) * 1_000_000_000 + i128::from(self.1);
-        (self.1 != 0 && now - at >= SETTLED_NS).then_some(self)
+        let at = i128::from(self.seconds) * 1_000_000_000 + i128::from(self.nanoseconds);
+        (self.nanoseconds != 0 && now - at >= SETTLED_NS).then_some(self)
     }
 }
 
@@ -222,7 +225,7 @@ impl WatchedEntry {
         if self.has_only(wanted)? {
             return Ok(true);
         }
-        clear_except(&self.open, &|name| wanted.iter().any(|it| it.0.as_bytes() == name))?;
+        clear_except(&self.open, &|name| wanted.iter().any(|(kept, ..)| kept.as_bytes() == name))?;
         self.has_only(wanted)
     }
 
@@ -406,9 +409,15 @@ mod tests {
 
     #[test]
     fn a_ctime_is_trusted_if_it_is_old_and_not_a_whole_second() {
-        assert_eq!(Changed(5, 1).settled(5_000_000_000 + SETTLED_NS), None);
-        assert_eq!(Changed(5, 1).settled(5_000_000_001 + SETTLED_NS), Some(Changed(5, 1)));
-        assert_eq!(Changed(5, 0).settled(i128::MAX), None);
+        assert_eq!(
+            Changed { seconds: 5, nanoseconds: 1 }.settled(5_000_000_000 + SETTLED_NS),
+            None
+        );
+        assert_eq!(
+            Changed { seconds: 5, nanoseconds: 1 }.settled(5_000_000_001 + SETTLED_NS),
+            Some(Changed { seconds: 5, nanoseconds: 1 })
+        );
+        assert_eq!(Changed { seconds: 5, nanoseconds: 0 }.settled(i128::MAX), None);
     }
 
     #[test]

@@ -156,9 +156,14 @@ impl Leftovers {
             return true;
         }
         // A checkpoint brings back the edits of an earlier attempt, with their old times.
-        self.may_be_resumed
-            && found.is_file()
-            && client::local_id(&old).ok() != client::local_id(&self.searched.join(path)).ok()
+        if !self.may_be_resumed || !found.is_file() {
+            return false;
+        }
+        match (client::local_id(&old), client::local_id(&self.searched.join(path))) {
+            (Ok(old), Ok(new)) => old != new,
+            // It may be a result, and keeping it shows the error.
+            _ => true,
+        }
     }
 }
 

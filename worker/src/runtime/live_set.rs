@@ -33,7 +33,8 @@ const RUN_PREFIXES: usize = 1 << 21;
 pub(super) struct LiveSetRuntime {
     client: Arc<Client>,
     /// The worker that the live set is reported for.
-    worker: (NodeId, Incarnation),
+    worker: NodeId,
+    incarnation: Incarnation,
     /// A private folder on the worker's disk.
     place: PathBuf,
 }
@@ -58,7 +59,8 @@ impl LiveSetRuntime {
         worker: (NodeId, Incarnation),
         place: PathBuf,
     ) -> LiveSetRuntime {
-        LiveSetRuntime { client, worker, place }
+        let (worker, incarnation) = worker;
+        LiveSetRuntime { client, worker, incarnation, place }
     }
 
     /// Reports the bytes of each person, if they have changed.
@@ -103,8 +105,8 @@ impl LiveSetRuntime {
         })?;
         let live_set = SweepMark {
             sweep_round: round,
-            worker_uuid: self.worker.0.to_wire(),
-            worker_incarnation: self.worker.1.0,
+            worker_uuid: self.worker.to_wire(),
+            worker_incarnation: self.incarnation.0,
             is_proven: 1,
             ..SweepMark::default()
         };

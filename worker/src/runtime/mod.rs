@@ -23,6 +23,7 @@ mod error;
 mod folder;
 mod folder_names;
 mod input_mounts;
+mod input_search;
 mod inside;
 mod invocation;
 mod leftovers;

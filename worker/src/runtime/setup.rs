@@ -13,6 +13,7 @@ use super::checkpoints::{Resumed, Surroundings};
 use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
+use super::input_search::InputSearch;
 use super::invocation::Invocation;
 use super::mirror::Mirror;
 use super::pattern;
@@ -56,65 +57,61 @@ impl Setup {
         let origin = origin(description, task.index)?;
         let mut places = values(description, options, origin, prepared.line(origin, cancel)?)?;
         if options.fills_outputs {
-            let filled =
-                description.outputs.iter().map(|given| pattern::fill(given, &places.places()));
-            let filled = filled.collect::<Result<_, _>>();
-            stage.sources.patterns =
-                filled.map_err(|error| RunError::Task(Cause::OutputFailed, error))?;
+            stage.sources.patterns = filled_patterns(&description.outputs, &places)?;
         }
         let view = prepared.view();
         let mut input_gaps = Vec::new();
-        let fresh = options.checkpoint.map(|_| Resumed::fresh(task, surroundings(folder, view)));
-        let mut fresh = fresh.transpose()?;
+        let mut checkpoint = match options.checkpoint {
+            Some(_) => Some(Resumed::fresh(task, surroundings(folder, view))?),
+            None => None,
+        };
         let mut dates = Dates { latest: None };
-        if let Some(fresh) = fresh.as_mut().filter(|_| view.is_some_and(PerTaskInputs::exist)) {
-            dates.latest = Some(fresh.find_inputs_time(&context.client, cancel)?);
+        // A program such as make must not find its inputs newer than the files of its checkpoint.
+        if let Some(checkpoint) = &mut checkpoint
+            && view.is_some_and(PerTaskInputs::exist)
+        {
+            dates.latest = Some(checkpoint.find_inputs_time(&context.client, cancel)?);
         }
-        let own = view.map(|view| {
-            let view = (&context.inputs, view);
-            PerTaskInputs::find(
+        let mut own = PerTaskInputs::default();
+        let mut inputs = folder.inputs();
+        if let Some(view) = view {
+            let search = InputSearch {
+                provider: &context.inputs,
                 view,
-                (origin, &places),
-                dates,
+                origin,
+                placeholders: &places,
                 folder,
                 cancel,
-                &mut input_gaps,
-                &mut stage.held,
-            )
-        });
-        let mut own = own.transpose()?.unwrap_or_default();
-        let inputs = stage.set_inputs(
-            task.spec,
-            (&context.inputs, view),
-            &mut own,
-            dates,
-            folder,
-            cancel,
-        )?;
+                notes: &mut input_gaps,
+                held: &mut stage.held,
+            };
+            own = search.find_all(dates)?;
+            inputs = stage.set_inputs(&context.inputs, view, &mut own, dates, folder, cancel)?;
+        }
+        stage.sources.is_tree = options.is_transfer;
+        if description.writable_inputs {
+            let copies = own.writable().filter_map(|(_, copy)| copy.parent());
+            stage.sources.written_inputs = copies.chain([&*inputs]).map(PathBuf::from).collect();
+        }
         if options.fills_inputs {
             own.add_paths(task.spec, &inputs, &mut places);
         }
-        let resumed = fresh.map(|mut fresh| {
+        let mut resumed = None;
+        if let Some(mut checkpoint) = checkpoint {
             folder.allow_checkpoints()?;
-            fresh.surroundings.add_places(own.paths());
-            fresh.restore(&context.client, folder, cancel)
-        });
-        let resumed = resumed.transpose()?;
+            checkpoint.surroundings.add_places(own.paths());
+            resumed = Some(checkpoint.restore(&context.client, folder, cancel)?);
+        }
         let mut notes = Notes::default();
         notes.push(Code::IncompleteInput, input_gaps);
         notes.push(Code::Checkpoint, resumed.as_ref().and_then(|resumed| resumed.note.clone()));
         if let Some(start) = &options.mirrored
             && let Some(view) = view
         {
-            let mirror = Mirror::provide(
-                start,
-                view,
-                folder,
-                &context.spare_copies,
-                context.runs_as_owners,
-                cancel,
-            );
-            stage.sources.mirror = Some(mirror?);
+            let RuntimeContext { spare_copies, runs_as_owners, .. } = context;
+            let mirror =
+                Mirror::provide(start, view, folder, spare_copies, *runs_as_owners, cancel)?;
+            stage.sources.mirror = Some(mirror);
         }
         stage.set_start(task.spec, view, folder, cancel)?;
         stage.watch_leftovers(task.spec, view, folder, &context.warned_jobs);
@@ -153,6 +150,11 @@ impl Setup {
         let software = software.as_ref();
         Invocation { task, places, folder, view, inputs, start, mount, context, software, looks_up }
     }
+}
+
+fn filled_patterns(given: &[String], values: &PlaceholderValues) -> Result<Vec<String>, RunError> {
+    let filled = given.iter().map(|given| pattern::fill(given, &values.places()));
+    filled.collect::<Result<_, _>>().map_err(|error| RunError::Task(Cause::OutputFailed, error))
 }
 
 fn surroundings(folder: &TaskFolder, view: Option<&JobInputs>) -> Surroundings {

@@ -100,46 +100,36 @@ impl Stage {
     /// Provides the inputs, and returns `$REMUDA_INPUTS`.
     pub(super) fn set_inputs(
         &mut self,
-        spec: &JobSpec,
-        (provider, view): (&Inputs, Option<&JobInputs>),
+        provider: &Inputs,
+        view: &JobInputs,
         own: &mut PerTaskInputs,
         dates: Dates,
         folder: &TaskFolder,
         cancel: &Cancel,
     ) -> Result<PathBuf, RunError> {
-        self.sources.is_tree = spec.options.is_transfer;
+        let spec = &view.spec;
         let mut inputs = folder.inputs();
-        match view {
-            Some(view) if spec.description.writable_inputs => {
-                self.layer = Some(
-                    WritableInputs::over(&view.inputs, own, folder, cancel)
-                        .map_err(RunError::of_copying)?,
-                );
-            }
-            Some(view) => {
-                own.allow_changes(view, folder, &mut self.mounts)?;
-                let in_mount = own.in_mount(provider, view, dates)?;
-                inputs = match &in_mount {
-                    Some(shown) => shown.path.clone(),
-                    None => own
-                        .beside(view, folder, &mut self.mounts, dates, cancel)
-                        .map_err(RunError::of_copying)?,
-                };
-                self.held.mounted.extend(in_mount);
-                self.sources.inputs.extend([view.inputs.clone(), inputs.clone()]);
-                self.sources.inputs.extend(own.paths().map(PathBuf::from));
-            }
-            None => {}
+        if spec.description.writable_inputs {
+            let layer = WritableInputs::over(&view.inputs, own, folder, cancel);
+            self.layer = Some(layer.map_err(RunError::of_copying)?);
+        } else {
+            own.allow_changes(view, folder, &mut self.mounts)?;
+            let in_mount = own.in_mount(provider, view, dates)?;
+            inputs = match &in_mount {
+                Some(shown) => shown.path.clone(),
+                None => own
+                    .beside(view, folder, &mut self.mounts, dates, cancel)
+                    .map_err(RunError::of_copying)?,
+            };
+            self.held.mounted.extend(in_mount);
+            self.sources.inputs.extend([view.inputs.clone(), inputs.clone()]);
+            self.sources.inputs.extend(own.paths().map(PathBuf::from));
         }
         if spec.options.has_stdin && inputs.join(STDIN_INPUT).is_dir() {
             return Err(RunError::Task(
                 Cause::InputFailed,
                 "--stdin names a folder, not a file".into(),
             ));
-        }
-        if spec.description.writable_inputs {
-            let copies = own.writable().filter_map(|(_, copy)| copy.parent());
-            self.sources.written_inputs = copies.chain([&*inputs]).map(PathBuf::from).collect();
         }
         Ok(inputs)
     }

@@ -63,7 +63,7 @@ impl WritableInputs {
                 fs::set_permissions(&folder, Permissions::from_mode(0o755))?;
                 give(&folder, user)?;
             }
-            match own.writable().find(|it| it.0 == name) {
+            match own.writable().find(|(copied, _)| *copied == name) {
                 Some((_, writable)) => symlink(writable, upper.join(name))?,
                 None => copy(from, &upper.join(name), user, cancel)?,
             }

@@ -37,18 +37,19 @@ impl Job {
         if tasks.is_empty() || !client.has_checkpoints(self.id)? {
             return Ok(Vec::new());
         }
-        let origins = Numbering::or_same(client.retried_tasks(self.id)?.map(|it| it.tasks));
-        let [first, end] =
-            [tasks.start, tasks.end].map(|it| origins.number(it).unwrap_or(u64::MAX));
+        let origins = Numbering::or_same(client.retried_tasks(self.id)?.map(|retry| retry.tasks));
+        let first = origins.number(tasks.start).unwrap_or(u64::MAX);
+        let end = origins.number(tasks.end).unwrap_or(u64::MAX);
         let mut all = client.checkpoints(self.id, first..end)?;
-        all.sort_by_key(|it| (it.origin, it.age_us));
-        all.dedup_by_key(|it| it.origin);
-        let view = |it: &CheckpointEntry| {
+        // A task may have one for each version of its job, and the youngest is shown.
+        all.sort_by_key(|saved| (saved.origin, saved.age_us));
+        all.dedup_by_key(|saved| saved.origin);
+        let view = |saved: &CheckpointEntry| {
             Some(Checkpoint {
-                task: origins.position(it.origin)?,
-                age: Duration::from_micros(it.age_us),
-                size_bytes: it.size_bytes,
-                address: format!("file:{}", FileId::from(it.tree_uuid)),
+                task: origins.position(saved.origin)?,
+                age: Duration::from_micros(saved.age_us),
+                size_bytes: saved.size_bytes,
+                address: format!("file:{}", FileId::from(saved.tree_uuid)),
             })
         };
         Ok(all.iter().filter_map(view).collect())
@@ -57,7 +58,7 @@ impl Job {
 
 /// Returns the part of an ordered list that belongs to these tasks.
 pub(crate) fn within(all: &[Checkpoint], tasks: Range<u64>) -> &[Checkpoint] {
-    let [start, end] =
-        [tasks.start, tasks.end].map(|task| all.partition_point(|it| it.task < task));
+    let start = all.partition_point(|saved| saved.task < tasks.start);
+    let end = all.partition_point(|saved| saved.task < tasks.end);
     &all[start..end]
 }

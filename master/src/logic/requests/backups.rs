@@ -29,7 +29,7 @@ impl Master {
         let query = record.read::<BackupQuery>()?;
         if query.index == 0 {
             self.read(self.now, ReplyTarget::peer(sender, record, ExpectedReply::Backup), effects);
-        } else if self.backup.as_ref().is_some_and(|it| it.index == LogIndex(query.index)) {
+        } else if self.backup.as_ref().is_some_and(|backup| backup.index == LogIndex(query.index)) {
             self.send_piece(sender.peer, record.request_id(), query.offset, effects);
         } else {
             let text = "the state that was begun is no longer kept: start the backup again";

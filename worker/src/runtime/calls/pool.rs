@@ -59,7 +59,8 @@ impl Pool {
     pub(super) fn take(&self, environment: &Environment) -> Option<Interpreter> {
         let mut state = self.state();
         let at = state.idle.iter().rposition(|(_, it)| it.environment == *environment)?;
-        Some(state.idle.remove(at).1)
+        let (_, interpreter) = state.idle.remove(at);
+        Some(interpreter)
     }
 
     /// Adds an idle interpreter. If the pool is full, stops the least recently used one.

@@ -35,7 +35,7 @@ use crate::runtime::task::Task;
 const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// The interval at which a slot that waits for a save looks for its own end.
-const LOOK: std::time::Duration = std::time::Duration::from_millis(100);
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// What the thread tells the slot.
 enum News {
@@ -111,7 +111,8 @@ impl Saver {
             started: clock.now(),
             pace: Pace::new(clock.now(), options.checkpoint.unwrap_or_default(), first_end),
             is_ending: is_ending.clone(),
-            slot: (sender, wake.try_clone()?),
+            news: sender,
+            wake_slot: wake.try_clone()?,
         };
         let accepting = listener.try_clone()?;
         std::thread::Builder::new()
@@ -151,7 +152,7 @@ impl Saver {
         let until = self.clock.now() + DEFAULT_GRACE;
         let cancel = cancel.only_killing();
         while self.clock.now() < until && !cancel.is_cancelled() {
-            match self.news.recv_timeout(LOOK) {
+            match self.news.recv_timeout(POLL_INTERVAL) {
                 Ok(news) => self.take(news, &mut is_sound),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
@@ -196,7 +197,8 @@ struct Server {
     started: Instant,
     pace: Pace,
     is_ending: Arc<AtomicBool>,
-    slot: (Sender<News>, OwnedFd),
+    news: Sender<News>,
+    wake_slot: OwnedFd,
 }
 
 impl Server {
@@ -207,7 +209,7 @@ impl Server {
                 Ok((task, _)) => _ = self.answer(task),
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => return,
                 // The worker is short of descriptors or memory.
-                Err(_) => std::thread::sleep(LOOK),
+                Err(_) => std::thread::sleep(POLL_INTERVAL),
             }
         }
     }
@@ -236,12 +238,13 @@ impl Server {
     fn save(&self, task: &UnixStream) -> io::Result<()> {
         let work_us = self.record.work_us.saturating_add(self.clock.now().since(self.started).0);
         let snapshot = self.files.snapshot()?;
+        // Without flags, the poll reports only that the task has hung up. It may then be writing again.
         if poll(&mut [PollFd::new(task, PollFlags::empty())], Some(&Timespec::default()))? > 0 {
             return Err(io::Error::other("the task did not wait for the save"));
         }
         let client = self.client.protecting();
         let stored_round = client.ring().map_err(|error| unstored(&error))?.sweep_round;
-        let StoredTree { root: (tree, tree_length), size_bytes } = snapshot.store(&client)?;
+        let StoredTree { tree, tree_length, size_bytes } = snapshot.store(&client)?;
         let (approval, answer) = channel();
         self.tell(News::Stored(approval));
         if answer.recv() != Ok(true) {
@@ -263,8 +266,8 @@ impl Server {
 
     /// Sends news to the slot, unless that has left the task.
     fn tell(&self, news: News) {
-        if self.slot.0.send(news).is_ok() {
-            _ = rustix::io::write(&self.slot.1, &1u64.to_ne_bytes());
+        if self.news.send(news).is_ok() {
+            _ = rustix::io::write(&self.wake_slot, &1u64.to_ne_bytes());
         }
     }
 }

@@ -55,7 +55,8 @@ pub(super) struct Snapshot<'a> {
 
 /// A durable tree.
 pub(super) struct StoredTree {
-    pub(super) root: (FileId, u64),
+    pub(super) tree: FileId,
+    pub(super) tree_length: u64,
     pub(super) size_bytes: u64,
 }
 
@@ -88,7 +89,9 @@ impl TaskFiles {
                 FileType::from_raw_mode(state.st_mode),
                 FileType::RegularFile | FileType::Symlink
             );
-            stamps.extend(is_saved.then(|| (path.to_vec(), Stamp::of(state))));
+            if is_saved {
+                stamps.insert(path.to_vec(), Stamp::of(state));
+            }
             Ok(None)
         })?;
         Ok(stamps)
@@ -169,8 +172,15 @@ fn changed(path: &[u8]) -> io::Error {
 impl Snapshot<'_> {
     /// Stores the files, unless they differ from the snapshot by the time that they are durable.
     pub(super) fn store(self, client: &Client) -> io::Result<StoredTree> {
-        let storing = Storing { client, under_way: VecDeque::new(), size_bytes: 0 };
-        let stored = storing.all(self.files, self.streams);
+        let upload = Upload {
+            client,
+            files: self.files,
+            under_way: VecDeque::new(),
+            first_names: BTreeMap::new(),
+            hard_links: Vec::new(),
+            size_bytes: 0,
+        };
+        let stored = upload.store_tree(self.streams);
         // A change also explains a failure.
         let before = &self.stamps;
         let after = self.files.stamps()?;
@@ -181,90 +191,103 @@ impl Snapshot<'_> {
     }
 }
 
-struct Storing<'a> {
+struct Upload<'a> {
     client: &'a Client,
-    under_way: VecDeque<(PendingResult<PutReport>, Option<File>)>,
+    files: &'a TaskFiles,
+    under_way: VecDeque<Put>,
+    /// The first path of each file that has several, by its device and inode.
+    first_names: BTreeMap<(u64, u64), Vec<u8>>,
+    /// See [`Facts`].
+    hard_links: Vec<(Vec<u8>, Vec<u8>)>,
     size_bytes: u64,
 }
 
-impl Storing<'_> {
-    fn all(mut self, files: &TaskFiles, streams: [File; 2]) -> io::Result<StoredTree> {
-        let unchanged =
-            files.old.iter().filter(|it| files.is_unchanged(it.0, *it.1)).map(|it| it.0.clone());
-        let mut facts = Facts {
+struct Put {
+    result: PendingResult<PutReport>,
+    /// The client reads through this descriptor, so it must stay open.
+    _source: Option<File>,
+}
+
+impl Upload<'_> {
+    fn store_tree(mut self, streams: [File; 2]) -> io::Result<StoredTree> {
+        let files = self.files;
+        let unchanged = files.old.iter().filter(|(name, old)| files.is_unchanged(name, **old));
+        let unchanged = unchanged.map(|(name, _)| name.clone()).collect();
+        let mut entries = files.walk(&mut |found| self.store_entry(&found))?;
+        let facts = Facts {
             surroundings: files.surroundings.clone(),
-            unchanged: unchanged.collect(),
-            hard_links: Vec::new(),
+            unchanged,
+            hard_links: std::mem::take(&mut self.hard_links),
         };
-        let mut first_names = BTreeMap::new();
-        let mut entries =
-            files.walk(&mut |Found { above, name, path, state }| match FileType::from_raw_mode(
-                state.st_mode,
-            ) {
-                FileType::Symlink => {
-                    let target =
-                        readlinkat(above, OsStr::from_bytes(name), Vec::new())?.into_bytes();
-                    Ok(Some(Node::Link { target: saved_target(&files.folder, path, target) }))
-                }
-                FileType::RegularFile => {
-                    let file = open_inside(above, name, OFlags::empty())?;
-                    let open = fstat(&file)?;
-                    // Some systems let a task make a hard link to a file that it may not read.
-                    if open.st_mode != state.st_mode
-                        || files.user.is_some_and(|user| user.uid != open.st_uid)
-                    {
-                        return Err(io::Error::from_raw_os_error(libc::EACCES));
-                    }
-                    if open.st_nlink > 1 {
-                        let first = first_names
-                            .entry((open.st_dev, open.st_ino))
-                            .or_insert_with(|| path.to_vec());
-                        facts
-                            .hard_links
-                            .extend((first != path).then(|| (path.to_vec(), first.clone())));
-                    }
-                    self.file(file.into()).map(Some)
-                }
-                // Pipes and sockets hold no data.
-                _ => Ok(None),
-            })?;
         let own =
             |name: &[u8], node| Entry { name: name.to_vec(), mode: 0o644, modified: None, node };
         for (name, stream) in STREAMS.into_iter().zip(streams) {
-            entries.push(own(name, self.file(stream)?));
+            entries.push(own(name, self.store_file(stream)?));
         }
-        let (file, length) = self.bytes(postcard::to_stdvec(&facts).map_err(io::Error::other)?)?;
+        let (file, length) =
+            self.store_bytes(postcard::to_stdvec(&facts).map_err(io::Error::other)?)?;
         let facts = own(FACTS.as_bytes(), Node::File { file, length });
         entries.push(Entry { modified: Some(files.inputs_time), ..facts });
         let encoded =
             Folder::new(entries).and_then(|folder| folder.encode()).map_err(io::Error::other)?;
-        encoded.folders.into_iter().try_for_each(|inner| self.bytes(inner.bytes).map(drop))?;
-        let root = self.bytes(encoded.root.bytes)?;
+        for folder in encoded.folders {
+            self.store_bytes(folder.bytes)?;
+        }
+        let (tree, tree_length) = self.store_bytes(encoded.root.bytes)?;
         self.wait(0)?;
-        Ok(StoredTree { root, size_bytes: self.size_bytes })
+        Ok(StoredTree { tree, tree_length, size_bytes: self.size_bytes })
     }
 
-    fn file(&mut self, open: fs::File) -> io::Result<Node> {
+    fn store_entry(&mut self, found: &Found<'_>) -> io::Result<Option<Node>> {
+        let &Found { above, name, path, state } = found;
+        match FileType::from_raw_mode(state.st_mode) {
+            FileType::Symlink => {
+                let target = readlinkat(above, OsStr::from_bytes(name), Vec::new())?.into_bytes();
+                Ok(Some(Node::Link { target: saved_target(&self.files.folder, path, target) }))
+            }
+            FileType::RegularFile => {
+                let file = open_inside(above, name, OFlags::empty())?;
+                let open = fstat(&file)?;
+                // Some systems let a task make a hard link to a file that it may not read.
+                let is_foreign = self.files.user.is_some_and(|user| user.uid != open.st_uid);
+                if is_foreign || open.st_mode != state.st_mode {
+                    return Err(io::Error::from_raw_os_error(libc::EACCES));
+                }
+                if open.st_nlink > 1 {
+                    let inode = (open.st_dev, open.st_ino);
+                    let first = self.first_names.entry(inode).or_insert_with(|| path.to_vec());
+                    if first != path {
+                        self.hard_links.push((path.to_vec(), first.clone()));
+                    }
+                }
+                self.store_file(file.into()).map(Some)
+            }
+            // Pipes and sockets hold no data.
+            _ => Ok(None),
+        }
+    }
+
+    fn store_file(&mut self, open: fs::File) -> io::Result<Node> {
         let path = path_of(&open);
         let (file, length, begun) =
             self.client.begin_put_file(&path).map_err(|error| unstored(&error))?;
         self.size_bytes += length;
-        self.under_way.push_back((begun, Some(open)));
+        self.under_way.push_back(Put { result: begun, _source: Some(open) });
         self.wait(UNDER_WAY).map(|()| Node::File { file, length })
     }
 
-    fn bytes(&mut self, content: Vec<u8>) -> io::Result<(FileId, u64)> {
+    fn store_bytes(&mut self, content: Vec<u8>) -> io::Result<(FileId, u64)> {
         let length = content.len() as u64;
         let (file, begun) =
             self.client.begin_put_bytes(content).map_err(|error| unstored(&error))?;
-        self.under_way.push_back((begun, None));
+        self.under_way.push_back(Put { result: begun, _source: None });
         self.wait(UNDER_WAY).map(|()| (file, length))
     }
 
     /// Waits until at most `most` files are not durable.
     fn wait(&mut self, most: usize) -> io::Result<()> {
-        for (begun, _open) in self.under_way.drain(..self.under_way.len().saturating_sub(most)) {
-            begun
+        for put in self.under_way.drain(..self.under_way.len().saturating_sub(most)) {
+            put.result
                 .wait()
                 .map_err(ClientError::Stopped)
                 .flatten()

@@ -47,7 +47,7 @@ impl Cluster {
         let owner = self.proven_owner(job);
         let key = Key { original, origin: save.origin, owner, version: save.version_uuid.value() };
         let old = self.checkpoints.current.get(&key);
-        if job.done.contains(task) || old.is_some_and(|it| it.work_us >= save.work_us) {
+        if job.done.contains(task) || old.is_some_and(|old| old.work_us >= save.work_us) {
             return Ok(());
         } else if let Some(refusal) = self.refuse_expired_stamp(save.stored_round) {
             return Err(refusal);
@@ -90,13 +90,13 @@ impl Cluster {
         let origins = &(query.first_origin..query.end_origin);
         let Some(job) = self.jobs.get(&id) else { return Vec::new() };
         let owner = self.proven_owner(job);
-        let entry = |(key, it): (&Key, &Checkpoint)| CheckpointEntry {
+        let entry = |(key, saved): (&Key, &Checkpoint)| CheckpointEntry {
             origin: key.origin,
             version_uuid: WireUuid::new(key.version),
-            tree_uuid: it.tree.file.to_wire(),
-            size_bytes: it.size_bytes,
-            work_us: it.work_us,
-            age_us: log_time_us.saturating_sub(it.saved_us),
+            tree_uuid: saved.tree.file.to_wire(),
+            size_bytes: saved.size_bytes,
+            work_us: saved.work_us,
+            age_us: log_time_us.saturating_sub(saved.saved_us),
             is_foreign: (key.owner != owner).into(),
         };
         let all = self.checkpoints.current.range(Key::all(job.original(id), origins));
@@ -112,7 +112,10 @@ impl Cluster {
         let keys = Key::all(job.original(id), &ALL_TASKS);
         let current = self.checkpoints.current.range(keys.clone());
         let backed_up = self.checkpoints.backed_up.range(keys);
-        [current.map(|it| it.1.tree).collect(), backed_up.flat_map(|it| it.1.1.clone()).collect()]
+        [
+            current.map(|(_, saved)| saved.tree).collect(),
+            backed_up.flat_map(|(_, kept)| kept.trees.clone()).collect(),
+        ]
     }
 
     /// Drops all versions of the checkpoints of tasks that job `id` has just done.
@@ -124,10 +127,14 @@ impl Cluster {
     ) {
         let job = &self.jobs[&id];
         let keys = |origins| self.checkpoints.current.range(Key::all(job.original(id), &origins));
-        let Some(numbers) = keys(ALL_TASKS).next().and_then(|_| job.numbers()) else { return };
+        // Most jobs have no checkpoint, and the numbers cost a decoding of the description.
+        if keys(ALL_TASKS).next().is_none() {
+            return;
+        }
+        let Some(numbers) = job.numbers() else { return };
         let owner = self.proven_owner(job);
         let done = done.iter().flat_map(|run| numbers.at(run.clone())).flat_map(keys);
-        for key in Vec::from_iter(done.map(|it| *it.0).filter(|it| it.owner == owner)) {
+        for key in Vec::from_iter(done.map(|(key, _)| *key).filter(|key| key.owner == owner)) {
             self.drop_checkpoint(key, log_time_us);
         }
     }
@@ -138,8 +145,8 @@ impl Cluster {
             return;
         }
         let keys = Key::all(original, &ALL_TASKS);
-        let current = self.checkpoints.current.range(keys.clone()).map(|it| *it.0);
-        let all = current.chain(self.checkpoints.backed_up.range(keys).map(|it| *it.0));
+        let current = self.checkpoints.current.range(keys.clone()).map(|(key, _)| *key);
+        let all = current.chain(self.checkpoints.backed_up.range(keys).map(|(key, _)| *key));
         for key in Vec::from_iter(all) {
             self.checkpoints.current.remove(&key);
             self.checkpoints.backed_up.remove(&key);
@@ -150,11 +157,12 @@ impl Cluster {
         let Some(old) = self.checkpoints.current.remove(&key) else { return };
         self.collections.note_released();
         if old.index <= self.backups.index || self.backups.is_running(log_time_us) {
-            let (backup, trees) = self.checkpoints.backed_up.entry(key).or_default();
-            if std::mem::replace(backup, self.backups.begun) != self.backups.begun {
-                trees.clear();
+            let kept = self.checkpoints.backed_up.entry(key).or_default();
+            if kept.begun != self.backups.begun {
+                kept.begun = self.backups.begun;
+                kept.trees.clear();
             }
-            trees.push(old.tree);
+            kept.trees.push(old.tree);
         }
     }
 

@@ -191,7 +191,7 @@ impl Cluster {
         self.merges.merges.remove(&(id, number));
         self.merges.remove(id, job);
         let merged = job.segments.behind(0, number).take(segment_count as usize);
-        self.backups.keep((id, job), merged, log_time_us);
+        self.backups.keep(id, job, merged, log_time_us);
         let job = Arc::make_mut(job);
         job.segments.end_merge(number, segment_count, file, level);
         self.merges.add(id, job);

@@ -27,7 +27,7 @@ impl Cluster {
         let is_first = self
             .jobs
             .get(&first)
-            .is_some_and(|it| it.original(first) == first && it.index <= own.index);
+            .is_some_and(|job| job.original(first) == first && job.index <= own.index);
         if is_first && !self.is_internal(first) { first } else { id }
     }
 
@@ -62,7 +62,8 @@ impl Cluster {
             let runs = part.done.runs(0..part.task_count).flat_map(|run| numbers.at(run));
             runs.for_each(|run| done.insert(run));
         }
-        job.numbers().is_some_and(|it| it.at(0..job.task_count).all(|run| done.contains_all(run)))
+        job.numbers()
+            .is_some_and(|numbers| numbers.at(0..job.task_count).all(|run| done.contains_all(run)))
     }
 
     /// Records which of the tasks that job `id` has just done another open part had done before, and
@@ -84,15 +85,23 @@ impl Cluster {
         let others = self.parts(self.first_of(id));
         let others =
             others.filter(|(other, part)| *other != id && is_open(part) && !part.done.is_empty());
-        let others: Vec<_> = others.filter_map(|(_, it)| Some((it.numbers()?, &it.done))).collect();
+        let others: Vec<_> =
+            others.filter_map(|(_, part)| Some((part.numbers()?, &part.done))).collect();
         let mut overtaken = TaskSet::default();
-        let Some(own) = others.first().and_then(|_| self.jobs.get(&id)?.numbers()) else {
+        if others.is_empty() {
+            return overtaken;
+        }
+        let Some(own) = self.jobs.get(&id).and_then(|job| job.numbers()) else {
             return overtaken;
         };
         for (numbers, done_before) in &others {
             for run in done.iter().flat_map(|run| own.at(run.clone())) {
-                let both = done_before.runs(numbers.positions(run)).flat_map(|it| numbers.at(it));
-                both.for_each(|it| overtaken.insert(own.positions(it)));
+                // Each part counts its tasks from 0, so the way leads through the numbers in the whole.
+                for positions in done_before.runs(numbers.positions(run)) {
+                    for shared in numbers.at(positions) {
+                        overtaken.insert(own.positions(shared));
+                    }
+                }
             }
         }
         overtaken
@@ -107,7 +116,7 @@ impl Cluster {
         log_time_us: u64,
     ) {
         for id in retries {
-            let is_waiting = |it: &JobId| self.jobs.get(it).is_some_and(|job| job.is_waiting);
+            let is_waiting = |id: &JobId| self.jobs.get(id).is_some_and(|job| job.is_waiting);
             let waiting: Vec<JobId> = self.dependents_of(id).filter(is_waiting).collect();
             self.recheck(waiting, index, log_time_us);
         }
@@ -117,12 +126,18 @@ impl Cluster {
     /// retry of it would need. Call this when a part comes, ends, is reused or goes.
     pub(crate) fn review_expiry(&mut self, id: JobId) {
         let first = self.first_of(id);
-        let may_be_retried = |job: &&Job| job.state.is_final() && job.state != JobState::Done;
-        let job = self.jobs.get(&first).map(|it| &**it).filter(may_be_retried);
-        let inputs: Vec<JobId> =
-            job.map(|it| it.options().needed_jobs().collect()).unwrap_or_default();
-        let inputs = Some(inputs).filter(|it| !it.is_empty() && !self.is_whole_done(first));
-        let changed = self.expiry.set_inputs(first, inputs.unwrap_or_default());
+        let mut inputs = Vec::new();
+        if let Some(job) = self.jobs.get(&first)
+            && job.state.is_final()
+            && job.state != JobState::Done
+        {
+            inputs.extend(job.options().needed_jobs());
+        }
+        // Retries may have done the rest, so that no further one will need the inputs.
+        if !inputs.is_empty() && self.is_whole_done(first) {
+            inputs.clear();
+        }
+        let changed = self.expiry.set_inputs(first, inputs);
         let changed = changed.into_iter().map(|input| self.first_of(input)).chain([first]);
         for whole in changed.collect::<Vec<_>>() {
             let is_input = self.parts(whole).any(|(part, _)| self.expiry.is_input(part));
@@ -134,7 +149,7 @@ impl Cluster {
     pub(crate) fn kept_until_us(&self, id: JobId) -> Option<u64> {
         let first = self.first_of(id);
         self.expiry.due_us_of(first).or_else(|| {
-            let standing = self.expiry_standing(first).filter(|it| !it.is_named)?;
+            let standing = self.expiry_standing(first).filter(|standing| !standing.is_named)?;
             Some(standing.since_us.saturating_add(RETENTION_US))
         })
     }
@@ -148,7 +163,7 @@ impl Cluster {
             if !part.state.is_final() {
                 return None;
             }
-            let reuses = self.reuses.of(id).map(|(name, it)| (name, it.log_time_us));
+            let reuses = self.reuses.of(id).map(|(name, reuse)| (name, reuse.log_time_us));
             for (name, time_us) in reuses.chain([(part.name.as_str(), part.finished_us)]) {
                 since_us = since_us.max(time_us);
                 is_named |= !name.is_empty();
@@ -163,7 +178,8 @@ impl Cluster {
     pub(crate) fn is_in_use_again(&self, id: JobId, log_time_us: u64) -> bool {
         let is_recent = |time_us: u64| log_time_us < time_us.saturating_add(YOUNGEST_US);
         self.parts(self.first_of(id)).any(|(id, part)| {
-            !part.state.is_final() || self.reuses.of(id).any(|it| is_recent(it.1.log_time_us))
+            !part.state.is_final()
+                || self.reuses.of(id).any(|(_, reuse)| is_recent(reuse.log_time_us))
         })
     }
 }
@@ -175,7 +191,7 @@ impl Job {
     }
 
     fn is_stored(&self) -> bool {
-        let runtime = self.description().map(|it| it.description.runtime);
+        let runtime = self.description().map(|full| full.description.runtime);
         matches!(runtime, Some(Runtime::Stored { .. }))
     }
 
@@ -201,7 +217,9 @@ impl Numbers {
     /// Iterates over the runs of the numbers at these positions.
     pub(super) fn at(&self, positions: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         let (same, chosen) = match self {
-            Numbers::All(_) => (Some(self.positions(positions)).filter(|it| !it.is_empty()), None),
+            Numbers::All(_) => {
+                (Some(self.positions(positions)).filter(|run| !run.is_empty()), None)
+            }
             Numbers::Chosen(set) => (None, Some(set.at(positions))),
         };
         same.into_iter().chain(chosen.into_iter().flatten())

@@ -50,13 +50,15 @@ impl Backups {
     }
 
     pub(crate) fn note(&mut self, index: LogIndex, open_jobs: OrdMap<JobId, u64>) {
-        (self.index, self.open_jobs) = (index, open_jobs);
+        self.index = index;
+        self.open_jobs = open_jobs;
     }
 
     /// Keeps those segments of a merge that a backup may list.
     pub(crate) fn keep<'a>(
         &mut self,
-        (id, job): (JobId, &Job),
+        id: JobId,
+        job: &Job,
         merged: impl Iterator<Item = &'a Segment>,
         log_time_us: u64,
     ) {
@@ -66,7 +68,7 @@ impl Backups {
             None if job.index <= self.index => u64::MAX,
             None => return,
         };
-        for segment in merged.filter(|it| it.number <= last) {
+        for segment in merged.filter(|segment| segment.number <= last) {
             // A worker's segment is one block. With a bound on its length, no walk has to read it.
             let length = if segment.level == 0 { SEGMENT_BYTES as u64 } else { 0 };
             let file = NamedFile { file: segment.file, kind: RootKind::File, length };

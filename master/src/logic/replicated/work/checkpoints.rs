@@ -15,7 +15,15 @@ pub(crate) struct Checkpoints {
     pub(crate) current: OrdMap<Key, Checkpoint>,
     /// Earlier ones that a backup may list. Those of a task make way for those of a later backup.
     #[serde(deserialize_with = "crate::logic::replicated::maps::read")]
-    pub(crate) backed_up: OrdMap<Key, (LogIndex, Vec<NamedFile>)>,
+    pub(crate) backed_up: OrdMap<Key, BackedUp>,
+}
+
+/// The replaced checkpoints of one task that a backup may list.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct BackedUp {
+    /// The log index at which that backup began.
+    pub(crate) begun: LogIndex,
+    pub(crate) trees: Vec<NamedFile>,
 }
 
 /// The attempts that may go on from each other's checkpoints.

@@ -29,7 +29,8 @@ impl Reuses {
 
     /// Returns the last name under which a job was reused.
     pub(crate) fn name_of(&self, job: JobId) -> Option<&str> {
-        Some(self.of(job).filter(|it| !it.0.is_empty()).max_by_key(|it| it.1.index)?.0)
+        let named = self.of(job).filter(|(name, _)| !name.is_empty());
+        named.max_by_key(|(_, reuse)| reuse.index).map(|(name, _)| name)
     }
 
     /// Returns the last reuse whose name is accepted.
@@ -39,7 +40,7 @@ impl Reuses {
     }
 
     pub(crate) fn forget(&mut self, job: JobId) {
-        for name in self.of(job).map(|it| it.0.to_owned()).collect::<Vec<_>>() {
+        for name in self.of(job).map(|(name, _)| name.to_owned()).collect::<Vec<_>>() {
             self.all.remove(&(job, name));
         }
     }
