@@ -28,9 +28,6 @@ use crate::tasks::Task;
 use crate::upload::Upload;
 use crate::{batch, functions, items};
 
-/// A run outlasts an outage of a cluster's masters, as `remuda wait` does.
-const MASTER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(7 * 24 * 3_600);
-
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(10);
 const RECOUNT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 
@@ -178,7 +175,7 @@ impl<'a> Site<'a> {
             limits.at_most_named(run_name, most.into());
             slot_count = most as usize;
         }
-        let cluster = cluster.with_timeout(MASTER_TIMEOUT);
+        let cluster = cluster.without_timeout();
         let kind =
             if flags.in_place { Kind::InPlace } else { mirrored(flags, folder, &cluster, name)? };
         let recount_due = most_tasks.is_none().then(|| Instant(0) + RECOUNT_INTERVAL);

@@ -70,6 +70,14 @@ impl Cluster {
         Cluster::of(client, self.0.addresses.clone())
     }
 
+    /// Returns this cluster with requests that outlast any outage of the masters.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_timeout(&self) -> Cluster {
+        // Deadlines are sums, which a larger value could overflow.
+        self.with_timeout(Duration::from_secs(365 * 24 * 3_600))
+    }
+
     /// Opens a connection to the same closed cluster with another key.
     #[doc(hidden)]
     pub fn with_key(&self, key: KeyPair) -> Result<Cluster> {

@@ -169,4 +169,11 @@ impl Job {
             false => self.id.to_string(),
         }
     }
+
+    /// Returns this job with requests that outlast any outage of the masters.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_timeout(&self) -> Job {
+        Job { cluster: self.cluster.without_timeout(), ..self.clone() }
+    }
 }

@@ -1,5 +1,7 @@
 //! Waits for jobs to finish, with a progress bar and an eye on Ctrl-C.
 
+use std::sync::mpsc::RecvTimeoutError;
+
 use client::internal::Code;
 use client::logic::answers::JobSummary;
 use client::logic::jobs::JobSelector;
@@ -20,9 +22,6 @@ use terminal::output::progress::Progress;
 
 /// The interval of the progress bar, and the maximum delay in noticing Ctrl-C.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-
-/// A wait outlasts any outage of the masters.
-const MASTER_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 const EXAMPLES_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -48,7 +47,7 @@ pub(super) fn wait_for_outcome(
         {
             continue;
         }
-        match wait_with_progress(cluster, &whole, &stop)? {
+        match wait_with_progress(cluster, job, &whole, &stop)? {
             Ok(()) => {}
             Err(stuck) if stuck.kind() == ErrorKind::Unsuccessful => {
                 outcome = outcome.and(Err(stuck.into()));
@@ -101,34 +100,45 @@ fn examples(job: &Job) -> String {
 /// Runs [`Job::wait`] on another thread, and keeps the user informed. Fails itself at Ctrl-C.
 fn wait_with_progress(
     cluster: &Cluster,
+    handle: &Job,
     whole: &Lineage,
     stop: &Stop,
 ) -> Result<remuda::Result<()>, Failure> {
     let job = whole.id();
-    let patient = cluster.with_timeout(MASTER_TIMEOUT.to_std()).job_with_id(job.to_uuid());
+    let patient = handle.without_timeout();
     let (sender, receiver) = std::sync::mpsc::channel();
-    let waiter = std::thread::Builder::new()
+    std::thread::Builder::new()
         .spawn(move || _ = sender.send(patient.wait().map(drop)))
         .context(|| "start a thread".into())?;
     let mut shown = whole.open_parts().last().unwrap_or(whole.newest()).summary.clone();
     let mut progress = Progress::tasks(shown.task_count);
-    let mut counts = cluster.client().watch(&[shown.job], Interest::Counts).or_fail()?;
+    let interest = if progress.is_visible() { Interest::Counts } else { Interest::End };
+    let mut counts = cluster.client().watch(&[shown.job], interest).or_fail()?;
     let clock = Clock::start();
     let mut lookout = Lookout::new(clock.now());
     while !stop.is_requested() {
-        if progress.is_visible() {
-            let news = counts.next_news(Duration::ZERO).or_fail()?.pop();
-            shown = news.and_then(|news| news.summary).unwrap_or(shown);
-            progress.show_tasks(
-                shown.done_count + shown.failed_count,
-                shown.failed_count,
-                shown.running_count,
-            );
+        let news = counts.next_news(Duration::ZERO).or_fail()?.pop();
+        if let Some(news) = news {
+            shown = news.summary.unwrap_or(shown);
+            // The wait goes on if a retry is open.
+            if news.is_last
+                && let Ok(whole) = handle.whole()
+                && let Some(retry) = whole.open_parts().last()
+            {
+                shown = retry.summary.clone();
+                progress = Progress::tasks(shown.task_count);
+                counts = cluster.client().watch(&[shown.job], interest).or_fail()?;
+            }
         }
-        let has_ended = waiter.is_finished();
+        progress.show_tasks(
+            shown.done_count + shown.failed_count,
+            shown.failed_count,
+            shown.running_count,
+        );
         match receiver.recv_timeout(PROGRESS_INTERVAL.to_std()) {
             Ok(ended) => return Ok(ended),
-            Err(_) => assert!(!has_ended, "the thread that waits has panicked"),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => panic!("the thread that waits has panicked"),
         }
         for finding in lookout.look(clock.now(), cluster, shown.job) {
             output::note(finding.code, &finding.text);
