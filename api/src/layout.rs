@@ -231,7 +231,8 @@ impl Layout {
     /// Returns the paths for the outputs of a task. The list is empty if it lacks the wanted ones.
     fn place(
         &self,
-        (task, values): (u64, &PlaceholderValues),
+        task: u64,
+        values: &PlaceholderValues,
         outputs: &[Output],
         choice: &Choice,
     ) -> Result<Vec<(PathBuf, Output)>> {
@@ -425,7 +426,7 @@ mod tests {
             let values = places.values(0, 0);
             let mut choice = Choice::default();
             choice.observe(&outputs, &layout.path(0, &values)?);
-            let placed = layout.place((0, &values), &outputs, &choice)?;
+            let placed = layout.place(0, &values, &outputs, &choice)?;
             let shown =
                 placed.iter().map(|it| format!("{}>{}", name_of(&it.1).display(), it.0.display()));
             Ok::<_, Error>(Vec::from_iter(shown).join(" "))

@@ -128,7 +128,11 @@ impl Job {
         save(&records);
         written?;
         let mut notes = Notes::default();
-        notes.push(Code::Fetched, [plan.counts()]);
+        let mut counts = plan.counts();
+        if fetch.rules.iter().any(|rule| rule.scope == Scope::ForGet) {
+            counts += "; from the tasks' working folders";
+        }
+        notes.push(Code::Fetched, [counts]);
         if done_count < summary.task_count {
             let task_count = summary.task_count;
             notes.push(
@@ -255,8 +259,7 @@ impl Fetch<'_> {
         self.read_outputs(tasks, |task, values, outputs| {
             for (position, layout) in self.layouts.iter().enumerate() {
                 let selected = self.rules[position].scope.select(outputs);
-                let placed =
-                    layout.place((task, values), &selected, &self.rules[position].choice)?;
+                let placed = layout.place(task, values, &selected, &self.rules[position].choice)?;
                 visit(position, task, outputs, placed)?;
             }
             Ok(())

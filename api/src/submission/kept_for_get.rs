@@ -3,6 +3,8 @@
 //! A job may pass a file to its outputs only after a check. What it has rejected must not be fetched, so
 //! such a job keeps only what it chooses, and a fetch that finds nothing fails.
 
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -31,7 +33,10 @@ pub(super) fn patterns(command: &Command, outputs: &[String]) -> Vec<String> {
 fn may_overlap(output: &str, for_get: &str) -> bool {
     match (Path::new(output).extension(), Path::new(for_get).extension()) {
         _ if for_get == "*" => true,
-        (Some(own), Some(wanted)) => own == wanted,
+        (Some(own), Some(wanted)) => {
+            let is_literal = own.as_bytes().iter().all(u8::is_ascii_alphanumeric);
+            own == wanted || !is_literal
+        }
         // It may be a folder for such files.
         (None, Some(_)) => true,
         (_, None) => false,
@@ -40,10 +45,8 @@ fn may_overlap(output: &str, for_get: &str) -> bool {
 
 fn names_folder_of_outputs(command: &Command) -> bool {
     let names_it = |text: &[u8]| {
-        let mut words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
-        words.any(|word| word == b"REMUDA_OUTPUTS")
-            // The path of that folder from an empty working folder.
-            || command.start == Start::Scratch && text.windows(8).any(|part| part == b"outputs/")
+        has_word(text, &["REMUDA_OUTPUTS"])
+            || command.start == Start::Scratch && has_relative_path(text)
     };
     command.arguments.iter().any(|word| names_it(word.as_bytes()))
         || matches!(&command.program, Program::Script(script) if names_it(script))
@@ -52,19 +55,38 @@ fn names_folder_of_outputs(command: &Command) -> bool {
             .any(|path| start_of(path, SCRIPT_BYTES).is_ok_and(|text| names_it(&text)))
 }
 
+/// Looks for the path of the folder of outputs from an empty working folder.
+fn has_relative_path(text: &[u8]) -> bool {
+    // Alone, the word is mostly the name of a variable.
+    let puts_file_there =
+        |line| has_word(line, &["outputs"]) && has_word(line, &["cp", "mv", "ln"]);
+    text.windows(8).any(|part| part == b"outputs/")
+        || text.split(|byte| *byte == b'\n').any(puts_file_there)
+}
+
+fn has_word(text: &[u8], wanted: &[&str]) -> bool {
+    let mut words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
+    words.any(|word| wanted.iter().any(|wanted| wanted.as_bytes() == word))
+}
+
 /// Returns the local files that are the program, an argument or an input.
-fn possible_scripts(command: &Command) -> Vec<PathBuf> {
+fn possible_scripts(command: &Command) -> BTreeSet<PathBuf> {
     let start = match &command.start {
         Start::CopyOf(folder) => folder,
         _ => Path::new(""),
     };
-    let mut paths = Vec::from_iter(command.arguments.iter().map(|word| start.join(word)));
+    let mut paths = BTreeSet::from_iter(command.arguments.iter().map(|word| start.join(word)));
+    // Code for a shell names its scripts among other words.
+    for code in &command.arguments {
+        let words = code.as_bytes().split(|byte| b" \t\n;&|()<>'\"".contains(byte));
+        paths.extend(words.map(|word| start.join(OsStr::from_bytes(word))));
+    }
     if let Program::Path(program) = &command.program {
-        paths.push(start.join(program));
+        paths.insert(start.join(program));
     }
     for (_, input) in &command.inputs {
         if let Input::Local(path) = input {
-            paths.push(path.clone());
+            paths.insert(path.clone());
         }
     }
     // A gateway reads no file that its user names.

@@ -101,9 +101,11 @@ fn get_fetches_no_file_that_every_task_has_rejected() {
         r#"mkdir p; cd p; echo 'echo bad >0.bam; grep -q good 0.bam && cp 0.bam $REMUDA_OUTPUTS; true' >check.sh
         try() { remuda submit --get '../out/{task}.bam' "$@" >/dev/null || echo refused; }
         try -- sh -c "$(cat check.sh)"; try --workdir . -- sh check.sh; try -- sh $PWD/check.sh
+        try --workdir . -- sh -c 'sh check.sh; true'; try -- sh -c 'touch 0.bam; true || cp 0.bam outputs'
+        try --output 'good/*.{bam,bai}' -- touch 0.bam
         try --output 'good/*.bam' -- touch 0.bam; try --output good -- touch 0.bam; test ! -e ../out
         try --output '*.log' -- touch 0.bam 0.log; ls ../out"#,
-        &format!("{}0.bam\n", "refused\n".repeat(5)));
+        &format!("{}0.bam\n", "refused\n".repeat(8)));
 }
 
 #[test]
