@@ -97,7 +97,7 @@ impl Client {
         let (runtime, script) = self.runtime(work)?;
         let (lines, array) = match (tasks, lines) {
             (Tasks::EachLine(from), Some(index)) => {
-                (Some(self.lines(from, index)?), Array::default())
+                (Some(self.lines(from, index)?), Array { first: extras.first_line_index, step: 1 })
             }
             (Tasks::Array { array, .. }, _) => (None, array),
             // Unreachable: checking the draft built an index.

@@ -12,6 +12,25 @@ use crate::tasks::Task;
 const ITEM: &str = "item";
 
 pub(crate) fn command_of(tasks: &[Task]) -> remuda::Result<Command> {
+    if tasks.windows(2).all(|pair| pair[0].index.checked_add(1) == Some(pair[1].index)) {
+        let mut command = with_table(tasks)?;
+        command.first_line_index(tasks[0].index);
+        return Ok(command);
+    }
+    // A job counts without gaps. After `--resume`, each task needs a further program to set its number.
+    let with_variable = |task: &Task| {
+        let mut words = vec![b"env".to_vec(), format!("REMUDA_INDEX={}", task.index).into_bytes()];
+        // `env` would take such a program for a variable.
+        if task.words[0].contains(&b'=') {
+            words.extend([b"nice".to_vec(), b"-n0".to_vec()]);
+        }
+        words.extend_from_slice(&task.words);
+        Task { label: task.label.clone(), words, ..Task::default() }
+    };
+    with_table(&Vec::from_iter(tasks.iter().map(with_variable)))
+}
+
+fn with_table(tasks: &[Task]) -> remuda::Result<Command> {
     let first = &tasks[0].words;
     let mut command = Command::new(OsStr::from_bytes(&first[0]));
     let mut header = vec![ITEM.to_owned()];

@@ -27,18 +27,6 @@ pub(crate) fn refuse_perl(typed: &[Vec<u8>]) -> Result<(), Failure> {
     }
 }
 
-/// A run may have many jobs, and the variable counts within each.
-pub(crate) fn refuse_index_variable(typed: &[Vec<u8>], has_array: bool) -> Result<(), Failure> {
-    let text = String::from_utf8_lossy(&typed.join(&b' ')).replace("${", "$");
-    if !has_array && text.contains("$REMUDA_INDEX") {
-        return Err(Failure::usage(
-            "$REMUDA_INDEX tells the tasks of a run apart only with --array",
-        )
-        .hint("write {#} for the number of the task"));
-    }
-    Ok(())
-}
-
 /// Fails if a text in braces is surely meant as a placeholder.
 pub(crate) fn refuse_look_alike(before: &[u8], inner: &str, offer: &Offer) -> Result<(), Failure> {
     let is_word = inner.starts_with(char::is_alphabetic) && inner.bytes().all(shell::is_of_name);

@@ -11,13 +11,12 @@ use crate::placeholder::Field;
 use crate::site::{Kind, Site};
 use crate::tasks::Tasks;
 use crate::template::{Surroundings, Template};
-use crate::{functions, habits, tally};
+use crate::{functions, tally};
 
 /// Runs `remuda run`.
 pub fn run(flags: &Run) -> Result<(), Failure> {
     let folder = std::env::current_dir().context(|| "find the current folder".into())?;
     let typed = items::command_of(flags);
-    habits::refuse_index_variable(&typed, flags.array.is_some())?;
     let mut sources = Sources::of(flags)?;
     let grouping = match flags.max_args {
         None if flags.fill => Grouping::Fill,
@@ -44,7 +43,7 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     }
     let site = Site::open(flags, &folder)?;
     tasks.slot_count = site.slot_count;
-    tasks.sets_index = flags.array.is_some();
+    tasks.has_array = flags.array.is_some();
     tasks.mirrored = matches!(site.kind, Kind::Mirrored { .. }).then_some(folder);
     EventLoop::new(flags, site, journals.begin(flags.resume)?)?.run(tasks, has_pipe, &journals)
 }

@@ -28,6 +28,8 @@ const HELD_COMMANDS: usize = 8;
 pub(crate) struct Task {
     /// Its items, for people.
     pub(crate) label: Vec<u8>,
+    /// Its `$REMUDA_INDEX`.
+    pub(crate) index: u64,
     pub(crate) keys: Vec<Key>,
     pub(crate) words: Vec<Vec<u8>>,
     /// The reason why it has no command.
@@ -43,7 +45,7 @@ pub(crate) struct Tasks {
     /// The current folder, if tasks run in a mirror of it.
     pub(crate) mirrored: Option<PathBuf>,
     /// True if the first value of an item is a number of `--array`, which scripts read as a variable.
-    pub(crate) sets_index: bool,
+    pub(crate) has_array: bool,
     items: std::iter::Fuse<Items>,
     grouping: Grouping,
     /// The items that `-X` has read ahead, each with its bytes in a command.
@@ -67,7 +69,7 @@ impl Tasks {
             history: History::default(),
             slot_count: launch::dev::core_count() as usize,
             mirrored: None,
-            sets_index: false,
+            has_array: false,
             items: items.fuse(),
             grouping,
             held: VecDeque::new(),
@@ -118,9 +120,11 @@ impl Tasks {
 
     fn task_of(&mut self, mut items: Vec<Item>, keys: Vec<Key>) -> Task {
         let label = Vec::from_iter(items.iter().flat_map(Item::all)).join(&b' ');
-        let mut task = Task { label, keys, ..Task::default() };
-        if self.sets_index {
-            task.words = vec![b"env".to_vec(), [b"REMUDA_INDEX=", &*items[0].values[0]].concat()];
+        let mut task = Task { label, index: self.task_count - 1, keys, ..Task::default() };
+        if self.has_array
+            && let Ok(number) = String::from_utf8_lossy(&items[0].values[0]).parse()
+        {
+            task.index = number;
         }
         if self.grouping == Grouping::Count(0) {
             items.clear();
@@ -136,7 +140,7 @@ impl Tasks {
                     Code::PlaceholderInCode,
                     filled.warning.filter(|_| !std::mem::replace(&mut self.has_warned, true)),
                 );
-                task.words.extend(filled.words);
+                task.words = filled.words;
             }
         }
         if self.mirrored.is_some() {

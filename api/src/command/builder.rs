@@ -85,6 +85,7 @@ pub struct Command {
     pub(crate) name: Option<String>,
     pub(crate) identity: Identity,
     pub(crate) keeps_links: bool,
+    pub(crate) first_line_index: u64,
     /// The places to which the command line fetches the outputs.
     pub(crate) layouts: Vec<Layout>,
     pub(crate) directives: Directives,
@@ -474,6 +475,13 @@ impl Command {
     #[doc(hidden)]
     pub fn mirror(&mut self, tree: FileId, folder: impl Into<PathBuf>) -> &mut Command {
         self.start = Start::Mirror { tree, folder: folder.into() };
+        self
+    }
+
+    /// Sets the `$REMUDA_INDEX` of the first line or row, for a job that continues the list of another.
+    #[doc(hidden)]
+    pub fn first_line_index(&mut self, index: u64) -> &mut Command {
+        self.first_line_index = index;
         self
     }
 

@@ -130,6 +130,7 @@ impl ResolvedCommand {
         let mut extras = Extras::default();
         extras.is_table = command.has_table();
         extras.keeps_links = command.keeps_links;
+        extras.first_line_index = command.first_line_index;
         extras.has_exact_rows = command.has_exact_rows;
         extras.labels.program.clone_from(&command.script_name);
         self.set_fields(&mut draft.settings, &mut extras.options)?;

@@ -128,6 +128,9 @@ pub struct Extras {
     pub has_exact_rows: bool,
     /// True if every link in a local folder stays a link.
     pub keeps_links: bool,
+    /// The `{index}` of the first line.
+    #[doc(hidden)]
+    pub first_line_index: u64,
     /// The labels. Checking fills in all but the name of a script.
     pub labels: Labels,
     /// Lines that need no reading. They take the place of those in [`Tasks::EachLine`].

@@ -95,3 +95,13 @@ fn a_job_of_a_run_shows_its_command_and_is_not_retried() {
         "command  cat {} >{.}.out\n1\n",
     );
 }
+
+#[test]
+fn the_index_counts_through_all_jobs_of_a_run_and_stays_after_a_resume() {
+    prints(
+        r#"printf '#!/bin/sh\ntest -e $1 && echo $1$REMUDA_INDEX\n' >script; chmod +x script; touch b d
+        run -k ./script ::: a b c d 2>/dev/null | xargs; touch a c; run -k --resume ./script ::: a b c d | xargs
+        run -j1 --halt now,fail=1 ./script ::: a b c | xargs; run -k --array 3,7 'echo $REMUDA_INDEX={}' | xargs"#,
+        "b1 d3\na0 c2\na0 b1 c2\n3=3 7=7\n",
+    );
+}
