@@ -152,8 +152,9 @@ impl<'a> EventLoop<'a> {
             node::stop::die_of(rustix::process::Signal::PIPE.as_raw());
         }
         let mut failures = self.tally.conclude(self.flags.halt);
+        let has_stopped = ended.is_ok();
         failures.extend(ended.err());
-        if self.stop.is_requested() {
+        if self.stop.is_requested() && has_stopped {
             output::note(
                 Code::Continues,
                 &format!(
@@ -161,6 +162,8 @@ impl<'a> EventLoop<'a> {
                     self.tally.done_count
                 ),
             );
+        }
+        if self.stop.is_requested() {
             failures.push(Failure::interrupted(&self.stop));
         }
         Failure::last_of(failures)

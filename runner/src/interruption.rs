@@ -55,9 +55,13 @@ pub(crate) fn cancel_all<'a>(
     let cluster = cluster.with_timeout(CANCEL_TIMEOUT);
     for job in jobs.into_iter().map(|job| cluster.job_with_id(job.to_uuid())) {
         if let Err(error) = job.cancel()
-            && !job.status()?.state.is_final()
+            && !job.status().is_ok_and(|status| status.state.is_final())
         {
-            return Err(error.into());
+            let hint = format!(
+                "the submitted tasks may go on: --resume fetches their results, and `remuda cancel {}` ends that job",
+                job.id()
+            );
+            return Err(Failure::from(error).within("the run is not cancelled").hint(hint));
         }
     }
     Ok(())

@@ -13,8 +13,8 @@ const INTERVAL: Duration = Duration::from_secs(15);
 /// A wait says by itself that the masters are away.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The reasons that last until another worker comes.
-const STUCK: [&str; 4] = ["no_worker", "too_large", "no_folder", "no_time"];
+/// The reasons that last until another worker comes, or somebody acts.
+const STUCK: [&str; 5] = ["held", "no_worker", "too_large", "no_folder", "no_time"];
 
 #[derive(Debug)]
 pub struct Finding {

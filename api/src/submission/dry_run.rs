@@ -46,10 +46,18 @@ pub(super) fn add_reuse(
         return plan_reuse(commands, plans, &connect()?);
     }
     if commands.iter().any(|command| command.identity == Identity::OfContent) {
-        // Released scripts check such jobs without a cluster. Their plans then say nothing of reuse.
-        _ = connect().and_then(|cluster| {
+        // Released scripts check such jobs without a cluster.
+        let planned = connect().and_then(|cluster| {
             plan_reuse(commands, plans, &cluster.with_timeout(OPTIONAL_TIMEOUT))
         });
+        if let Err(error) = planned
+            && let Some(plan) = plans.first_mut()
+        {
+            let mut notes = Notes::default();
+            notes.push(Code::NotCompared, [format!("cannot tell what would be reused: {error}")]);
+            plan.notes.extend_from_slice(notes.texts());
+            plan.note_codes.extend(notes.code_names());
+        }
     }
     Ok(())
 }
@@ -64,8 +72,7 @@ fn plan_reuse(commands: &[&CheckedCommand], plans: &mut [Plan], cluster: &Cluste
         let mut reuse = ReusePlan::run_all(command.choose_uuid()?);
         match command.identity {
             Identity::Random | Identity::Given(_) => {}
-            Identity::OfContent if command.needs_workers() => {}
-            Identity::OfTasks(_) if command.needs_workers() => {
+            Identity::OfContent | Identity::OfTasks(_) if command.needs_workers() => {
                 let text =
                     "a dry run imports nothing, so it cannot tell which tasks would be reused";
                 notes.push(Code::NotCompared, [text.to_owned()]);
