@@ -74,6 +74,13 @@ impl Pattern {
         self.alternatives.iter().any(|parts| parts.places(path).last() == Some(&true))
     }
 
+    /// Returns true if it matches a path, or a folder above it.
+    #[must_use]
+    pub fn selects(&self, path: &[u8]) -> bool {
+        let mut folders = (0..path.len()).filter(|end| path[*end] == b'/').map(|end| &path[..end]);
+        self.matches(path) || folders.any(|folder| self.matches(folder))
+    }
+
     /// Returns true if the pattern may match something inside this folder.
     #[must_use]
     pub fn reaches_into(&self, path: &[u8]) -> bool {

@@ -5,6 +5,7 @@
 
 use proto::description::{FullDescription, PROGRAM_VARIABLE, SCRIPTS_VARIABLE};
 use proto::ids::JobId;
+use proto::status::JobState;
 
 use super::identity::remove_single_thread;
 use crate::connection::blocking::Client;
@@ -29,14 +30,23 @@ pub fn is_fresh_run(job: JobId) -> bool {
     job.to_uuid().get_version_num() != DERIVED_VERSION
 }
 
-/// Returns false for a fresh run that was cancelled before any task had ended. After a failure, the user
-/// still wants new results.
-pub(super) fn replaces_results(run: &Lineage) -> bool {
-    let summary = run.summary();
-    !summary.state.is_final() || summary.done_count + summary.failed_count > 0
-}
-
 impl Client {
+    /// Returns false for a fresh run that was cancelled before any task had ended, or that waits for a
+    /// cancelled job. After a failure, the user still wants new results.
+    pub(super) fn replaces_results(&self, run: &Lineage) -> Result<bool, ClientError> {
+        let summary = run.summary();
+        if summary.done_count + summary.failed_count > 0 {
+            return Ok(true);
+        }
+        if summary.state.is_final() {
+            return Ok(false);
+        }
+        Ok(self
+            .awaited_deeply(run.id())?
+            .iter()
+            .all(|awaited| awaited.state != JobState::Cancelled))
+    }
+
     /// Returns the user's newest fresh run after `equal` that has the name of the `new` job. Jobs
     /// without a name, and those with the name of `equal`, count only if they are equal.
     pub(super) fn fresh_run_after(
@@ -66,7 +76,7 @@ impl Client {
         later.truncate(COMPARED_RUNS);
         let wanted = must_be_equal.then(|| self.plain_content(equal)).transpose()?;
         for run in self.wholes(&later)? {
-            if !replaces_results(&run) {
+            if !self.replaces_results(&run)? {
                 continue;
             }
             if wanted.is_none() || wanted == Some(self.plain_content(&run)?) {

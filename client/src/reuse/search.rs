@@ -3,7 +3,7 @@
 use proto::ids::JobId;
 use proto::status::ErrorCode;
 
-use super::fresh_runs::{SEARCHED_JOBS, replaces_results};
+use super::fresh_runs::SEARCHED_JOBS;
 use super::identity::Series;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
@@ -85,7 +85,7 @@ impl Client {
         let mut further_tasks = 0;
         for page in listed.chunks(PAGE_JOBS) {
             for job in self.wholes(page)? {
-                if job.first().entry.may_reuse == 0 && replaces_results(&job) {
+                if job.first().entry.may_reuse == 0 && self.replaces_results(&job)? {
                     found.fresh_run = Some(job.id());
                 }
                 if found.compared.len() >= ALWAYS_COMPARED_JOBS {

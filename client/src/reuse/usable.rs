@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use proto::description::{FOR_GET_VARIABLE, FullDescription, Options, Start};
+use node::pattern::Pattern;
+use proto::description::{
+    FOR_GET_FOLDER, FOR_GET_VARIABLE, FullDescription, JobDescription, Options, Start,
+};
 use proto::ids::JobId;
 use proto::status::JobState;
 
@@ -148,20 +151,45 @@ impl Client {
         Ok(of_results)
     }
 
-    /// Returns true if an earlier job has deleted files, and only the new one has a `--get` that may want them.
+    /// Returns true if the `--get` of the new job asks for files that an earlier one was not told to keep, and lacks.
     pub(super) fn has_dropped_wanted_files(
         &self,
         earlier: &Lineage,
         new: &FullDescription,
     ) -> Result<bool, ClientError> {
-        let wanted = new.description.environment.iter().find(|(name, _)| name == FOR_GET_VARIABLE);
-        let Some(wanted) = wanted else { return Ok(false) };
-        if !self.has_notice(earlier, Code::DroppedFiles)? {
+        let mut wanted = patterns_for_get(&new.description);
+        if wanted.is_empty() {
             return Ok(false);
         }
         let (old, _) = self.describe_fully(earlier.id())?;
-        Ok(!self.whole_description(old.description)?.environment.contains(wanted))
+        let old = self.whole_description(old.description)?;
+        let kept = patterns_for_get(&old);
+        // Its program may yet keep the files by itself, as it had to in release 0.4.0.
+        if kept.is_empty() && earlier.summary().done_count == 0 {
+            return Ok(false);
+        }
+        wanted.retain(|pattern| !kept.contains(pattern));
+        let mut unmet = Vec::from_iter(wanted.into_iter().map(Pattern::new));
+        let mut tasks = self.outputs_in(earlier, Lineage::ALL);
+        while !unmet.is_empty()
+            && let Some(task) = tasks.next_task()?
+        {
+            for output in task.outputs.iter().filter(|output| !output.name.is_empty()) {
+                let name = match output.name.strip_prefix(FOR_GET_FOLDER) {
+                    // Another pattern may have kept only some of the matches.
+                    Some(_) if !kept.contains(&"*") => continue,
+                    name => name.unwrap_or(&output.name),
+                };
+                unmet.retain(|pattern| !pattern.selects(name));
+            }
+        }
+        Ok(!unmet.is_empty())
     }
+}
+
+fn patterns_for_get(job: &JobDescription) -> Vec<&str> {
+    let variable = job.environment.iter().find(|(name, _)| name == FOR_GET_VARIABLE);
+    variable.map(|(_, text)| text.lines().collect()).unwrap_or_default()
 }
 
 /// Returns true if a retry of `input` was forgotten after the submission of `reader`, with its results.

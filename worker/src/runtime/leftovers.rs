@@ -78,11 +78,11 @@ impl Leftovers {
     /// Returns the files for those patterns of `--get` that no output matches.
     pub(super) fn wanted(&self, outputs: &[&[u8]]) -> io::Result<Vec<PathBuf>> {
         let mut patterns = Vec::from_iter(self.patterns.lines().map(Pattern::new));
-        patterns.retain(|pattern| !outputs.iter().any(|name| selects(pattern, name)));
+        patterns.retain(|pattern| !outputs.iter().any(|name| pattern.selects(name)));
         let mut wanted = Vec::new();
         if !patterns.is_empty() {
             self.search(|path, found| {
-                if patterns.iter().any(|pattern| selects(pattern, path.as_os_str().as_bytes()))
+                if patterns.iter().any(|pattern| pattern.selects(path.as_os_str().as_bytes()))
                     && self.is_of_task(&path, found)
                 {
                     wanted.push(path);
@@ -176,10 +176,4 @@ fn unless_closed<T>(result: io::Result<T>) -> io::Result<Option<T>> {
         }
         result => result.map(Some),
     }
-}
-
-/// Returns true if a pattern matches a path, or a folder above it.
-fn selects(pattern: &Pattern, path: &[u8]) -> bool {
-    let mut folders = (0..path.len()).filter(|end| path[*end] == b'/').map(|end| &path[..end]);
-    pattern.matches(path) || folders.any(|folder| pattern.matches(folder))
 }

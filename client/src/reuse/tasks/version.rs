@@ -13,7 +13,9 @@ use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::files::named_files::has;
 use crate::logic::jobs::JobSelector;
-use crate::reuse::identity::{affecting_results, name_script_by_content, remove_single_thread};
+use crate::reuse::identity::{
+    affecting_results, has_one_cpu, name_script_by_content, remove_single_thread,
+};
 use crate::upload::{JobTasks, placeholders};
 
 /// The part of a description that affects results, with all files named by their content.
@@ -45,9 +47,13 @@ impl<'a> Version<'a> {
     ) -> Result<Version<'a>, ClientError> {
         let mut options = full.options().affecting_results();
         let replica_count = full.description.replica_count;
-        let mut job = affecting_results(client.whole_description(full.description)?, &options);
+        let mut job = client.whole_description(full.description)?;
+        // With any other number, the user has set the variable.
+        if has_one_cpu(&job) {
+            remove_single_thread(&mut job);
+        }
+        let mut job = affecting_results(job, &options);
         name_script_by_content(&mut job, script)?;
-        remove_single_thread(&mut job);
         // The columns that name files count through those files, and a repair does not list them.
         let texts = placeholders::texts(&job, &options).join(&0);
         if let Some(columns) = &mut options.columns {

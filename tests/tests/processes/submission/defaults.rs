@@ -115,3 +115,25 @@ fn a_code_silences_its_notes_and_no_others() {
         notes later_code; notes array_text; notes dropped_files; notes 'array-text, dropped_files'"#,
         "--array task\ntask\n--array\n\n");
 }
+
+#[test]
+fn another_get_runs_the_tasks_that_have_not_kept_its_files() {
+    cluster("auto").prints(
+        r#"for unit in job rows; do
+            get() { remuda submit --name $unit --reuse $unit --param n=$unit --get "$1" -- touch {n}.a {n}.b {n}.c; }
+            { get 'a/{n}.a'; get 'b/{n}.b'; get 'all/{n}/'; get 'c/{n}.c'; } | uniq | wc -l; ls all/$unit | xargs
+        done"#,
+        "3\njob.a job.b job.c\n3\nrows.a rows.b rows.c\n");
+}
+
+#[test]
+fn reuse_counts_a_given_number_of_threads_but_no_step_behind_a_cancelled_one() {
+    cluster("auto").prints(
+        r#"threads() { run --name threads --reuse=rows --cpus 2 "$@" -- printenv OMP_NUM_THREADS; }
+        threads; threads --env OMP_NUM_THREADS=1
+        printf '[[job]]\nname="a"\ncommand=["true"]\n[[job]]\nname="b"\ninput=["job:a"]\ncommand=["true"]\n' >jobs.toml
+        remuda submit --file jobs.toml --reuse --wait >first
+        { remuda submit --file jobs.toml --hold; remuda cancel a; } >/dev/null
+        remuda submit --file jobs.toml --reuse | diff - first"#,
+        "2\n1\n");
+}
