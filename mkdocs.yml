@@ -40,6 +40,7 @@ nav:
       - guides/local-cluster.md
       - guides/jobs.md
       - guides/samples.md
+      - guides/flows.md
       - guides/second-runs.md
       - guides/outputs.md
       - guides/files.md
@@ -87,6 +88,7 @@ nav:
   - Reference:
       - reference/commands.md
       - reference/run.md
+      - reference/flows.md
       - reference/jobs.md
       - reference/outputs.md
       - reference/reuse.md

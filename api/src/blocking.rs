@@ -37,3 +37,4 @@ pub use self::debug::Debugged;
 pub use self::feed::Feed;
 pub use self::job::Job;
 pub(crate) use self::waiting::Look;
+pub use crate::flows::FlowRun;

@@ -8,7 +8,7 @@
 mod array;
 mod common;
 mod directives;
-mod file;
+pub(crate) mod file;
 mod inputs;
 mod layers;
 mod parameters;
@@ -22,4 +22,4 @@ pub use self::layers::variables;
 pub use self::parameters::read as parameter;
 pub(crate) use self::reading::start_of;
 pub use self::reading::{list, script};
-pub use self::submit::Submit;
+pub use self::submit::{FlowArgs, Submit};

@@ -19,6 +19,7 @@ use proto::description::{FOR_GET_FOLDER, PATH_BYTES, PlaceholderValues, substitu
 use proto::segment::Output;
 use proto::status::OutputKind;
 
+pub(crate) use self::record::{Stamp, stamp_of};
 use crate::error::{Error, Result};
 use crate::file_rows::has_file_columns;
 

@@ -69,6 +69,8 @@ mod error;
 mod file_rows;
 #[doc(hidden)]
 pub mod flags;
+#[doc(hidden)]
+pub mod flows;
 mod front_end;
 mod layout;
 mod local;
@@ -88,11 +90,13 @@ pub use uuid::Uuid;
 pub use crate::asynchronous::cluster::Cluster;
 pub use crate::asynchronous::content::Content;
 pub use crate::asynchronous::feed::Feed;
+pub use crate::asynchronous::flow::FlowRun;
 pub use crate::asynchronous::job::Job;
 pub use crate::asynchronous::lock::{Lock, LockMode};
 pub use crate::asynchronous::results::{Log, TaskResult};
 pub use crate::command::{Command, Input};
 pub use crate::error::{Error, ErrorKind, Result};
+pub use crate::flows::{FlowFile, FlowRow, FlowStatus, PlannedStep, StepStatus};
 pub use crate::layout::Layout;
 pub use crate::options::{Limits, Settings};
 pub use crate::requests::retry::Retry;

@@ -27,7 +27,9 @@ mod shell_notes;
 mod store;
 
 pub(crate) use self::dependencies::Needed;
+pub(crate) use self::file_patterns::matches as matching_files;
 pub use self::flow::Flow;
-pub(crate) use self::inputs::PendingSource;
+pub(crate) use self::inputs::{Cell, PendingSource};
 pub use self::plan::CheckedCommand;
+pub(crate) use self::row_files::{check_local, existing, stored, stored_cell};
 pub(crate) use self::rows::name_inputs;

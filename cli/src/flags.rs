@@ -178,6 +178,8 @@ pub(crate) enum Command {
     /// Check configuration files
     #[command(subcommand)]
     Config(Config),
+    /// Print the JSON Schema of a flow's file, for editors
+    Schema,
     /// Print a shell completion script
     Completion(Completion),
     /// Write the manual pages
@@ -190,6 +192,9 @@ pub(crate) struct OneJob {
     /// Job: UUID or unique UUID prefix, name, or `last`
     #[arg(default_value = "last")]
     pub(crate) job: String,
+    /// Wait for the last run of this flow
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["job"])]
+    pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) cluster_args: ClusterArgs,
 }
@@ -199,8 +204,11 @@ pub(crate) struct OneJob {
 pub(crate) struct Cancel {
     /// Jobs: UUID or unique UUID prefix, name, or `last` for each. JOB/7 or JOB/1,5-9 cancels only
     /// these tasks, counted from 0 as in `remuda tasks`
-    #[arg(required = true, value_name = "JOB")]
+    #[arg(required_unless_present = "file", value_name = "JOB")]
     pub(crate) jobs: Vec<String>,
+    /// Cancel the last run of this flow
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["jobs"])]
+    pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
 }
@@ -211,6 +219,9 @@ pub(crate) struct Status {
     /// Job: UUID or unique UUID prefix, name, or `last`
     #[arg(default_value = "last")]
     pub(crate) job: String,
+    /// Show the last run of this flow
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["job"])]
+    pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
 }
@@ -279,7 +290,11 @@ pub(crate) struct Put {
 pub(crate) struct Get {
     /// Data to fetch: name:NAME[/PATH], file:UUID[/PATH], job:JOB (outputs of all tasks, one folder
     /// per task) or job:JOB/TASK[/PATH] (tasks count from 0)
-    pub(crate) source: OsString,
+    #[arg(required_unless_present = "file")]
+    pub(crate) source: Option<OsString>,
+    /// Fetch what the last run of this flow names with `get`
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["source", "layouts"])]
+    pub(crate) file: Option<PathBuf>,
     /// Destination: a new file or folder, an existing folder, or s3://BUCKET/PREFIX/ [default: current folder]
     pub(crate) to: Option<PathBuf>,
     /// Fetch an output of each done task to a path such as results/{sample}.bam, if that lacks it.
@@ -287,7 +302,7 @@ pub(crate) struct Get {
     /// files if PATH ends with /] [repeatable]
     #[arg(long = "as", value_name = "[OUTPUT=]PATH", conflicts_with = "to")]
     pub(crate) layouts: Vec<OsString>,
-    /// Write to S3 although objects exist there; those with other keys stay. With --as, also replace
+    /// Write to S3 although objects exist there; those with other keys stay. With --as or --file, also replace
     /// your own files, and those of another project or a newer run
     #[arg(long)]
     pub(crate) overwrite: bool,

@@ -8,5 +8,7 @@ pub use crate::files::partial::Partial;
 pub use crate::files::protection::LiveStamp;
 pub use crate::jobs::whole::attempts::StoredAttempt;
 pub use crate::notes::{CATALOGUE, CatalogueEntry, Code, RunReason, write_notice};
+pub use crate::results::step_results::{OutputMatch, StepResult};
 pub use crate::reuse::is_fresh_run;
 pub use crate::reuse::{Defect, ResultCheck, ReusePlan, ReuseUnit, Series, SeriesEntry};
+pub use crate::reuse::{EarlierState, EarlierTasks, PreparedStep, StepDecision, StepJob, StepTask};

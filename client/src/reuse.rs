@@ -5,6 +5,7 @@
 //! - `usable` checks their results.
 //! - `comparison` is pure, and decides for each task. Its outcome is a `plan`.
 //!
+//! For the steps of a flow, `steps` decides and `step_jobs` carries out.
 //! `jobs`, `tasks` and `calls` fetch the facts for a whole job, for its commands and for its calls. They change
 //! nothing in the cluster. `sending` carries a plan out, with `copy` and `old_results`.
 
@@ -19,6 +20,8 @@ mod old_results;
 mod plan;
 mod search;
 mod sending;
+mod step_jobs;
+mod steps;
 mod tasks;
 mod usable;
 
@@ -28,4 +31,6 @@ pub use self::identity::{Series, checkpoint_version};
 pub use self::plan::{EarlierJobs, ReuseBy, ReusePlan};
 pub use self::search::SeriesEntry;
 pub use self::sending::ReuseUnit;
+pub use self::step_jobs::{PreparedStep, StepJob};
+pub use self::steps::{EarlierState, EarlierTasks, StepDecision, StepTask};
 pub use self::usable::{Defect, ResultCheck};

@@ -131,6 +131,21 @@ export type FlowJob = {
   needs: Array<string>;
   status: JobStatus;
 };
+export type FlowRow = {
+  reason: string;
+  row: string;
+  step: string;
+  task: string | null;
+};
+export type FlowStatus = {
+  failed: Array<FlowRow>;
+  flow: string;
+  project: string;
+  run: number;
+  skipped: Array<FlowRow>;
+  state: JobState;
+  steps: Array<StepStatus>;
+};
 export type FoundTask = {
   error?: string;
   peak_memory_bytes: number | null;
@@ -431,6 +446,19 @@ export type Statistics = {
   p50: number;
   p95: number;
   sum: number;
+};
+export type StepStatus = {
+  blocked: number;
+  cancelled: number;
+  done: number;
+  failed: number;
+  has_ended: boolean;
+  is_dropped: boolean;
+  jobs: Array<string>;
+  name: string;
+  running: number;
+  skipped: number;
+  tasks: number | null;
 };
 export type Storage = {
   free_bytes: number;

@@ -1,6 +1,6 @@
 // The list of jobs. Its filters are in the address.
 
-/** @import { JobStatus } from "./api.d.ts" */
+/** @import { FlowStatus, JobStatus } from "./api.d.ts" */
 /** @import { Polled } from "./server.js" */
 import { element, h } from "./dom.js";
 import { ago, count, percent, span, time } from "./format.js";
@@ -54,8 +54,11 @@ export function jobsPage(query) {
     const own = !query.size && me && jobs?.some((it) => it.owner !== me)
         ? use(`jobs?unfinished=true&limit=10&commands=10&owner=${encodeURIComponent(me)}`)
         : undefined;
+    /** @type {Polled<FlowStatus[]> | undefined} */
+    const flows = query.size ? undefined : use("flows");
     return [
         head("Jobs", [owner && ["of ", named(owner), " · ", link(changed(["owner"], ""), "show all")]]),
+        !!flows?.value?.length && section("Flows", null, flowTable(flows.value)),
         !!own?.value?.length &&
         section(
             "Yours",
@@ -81,6 +84,30 @@ export function jobsPage(query) {
             : empty("There is no job yet.", FIRST_JOB)),
         next && h("p.more", link(`#/jobs?${next}`, "Older jobs")),
     ];
+}
+
+/** @param {FlowStatus[]} flows */
+function flowTable(flows) {
+    const rows = flows.map((flow) => {
+        const steps = flow.steps.map((step, position) => [
+            position > 0 && " · ",
+            step.jobs.length ? link(`#/jobs/${step.jobs[0]}`, named(step.name)) : named(step.name),
+            step.is_dropped
+                ? h("small", " dropped")
+                : step.tasks !== null && ` ${count(step.done)}/${count(step.tasks)}`,
+            step.failed > 0 && h("span.bad", ` ${count(step.failed)} failed`),
+        ]);
+        return [
+            [
+                named(flow.flow),
+                h("small", ` run ${flow.run}`),
+                element("code.started", { title: flow.project }, named(flow.project)),
+            ],
+            badge(flow.state),
+            h("div.steps", steps),
+        ];
+    });
+    return h("div.card.flush.jobs", table(["Flow.name", "State", "Steps"], rows));
 }
 
 /** @param {JobStatus[]} jobs */

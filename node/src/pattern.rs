@@ -144,6 +144,21 @@ pub fn expand_braces(pattern: &str) -> Option<Vec<String>> {
     Some(expanded)
 }
 
+/// Returns the pattern that matches only this text.
+#[must_use]
+pub fn escape(value: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in value.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            text.extend("*?[]{\\".contains(character).then_some('\\'));
+            text.push(character);
+        }
+        // A pattern is text. This class matches the bytes that are not.
+        text.push_str(&"[!\u{1}-\u{10ffff}]".repeat(chunk.invalid().len()));
+    }
+    text
+}
+
 fn tokens(name: &str) -> Vec<Token> {
     let mut tokens = Vec::new();
     let mut rest = name.chars();

@@ -13,6 +13,7 @@ pub mod access;
 pub mod catalogue;
 pub mod description;
 pub mod digest;
+pub mod flow;
 pub mod ids;
 pub mod keepers;
 pub mod layout;

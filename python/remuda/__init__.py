@@ -27,6 +27,7 @@ if TYPE_CHECKING:
         RemudaWarning,
     )
     from ._executor import Executor
+    from ._flow import FlowRun
     from ._future import Future, as_completed, gather, wait
     from ._job import Job
     from ._local import LocalCluster
@@ -46,6 +47,7 @@ __all__ = [
     "ClusterNotFound",
     "Executor",
     "File",
+    "FlowRun",
     "FunctionChanged",
     "Future",
     "Job",
@@ -74,6 +76,7 @@ _MODULES = {
     "Client": "._client",
     "Executor": "._executor",
     "File": "._stored",
+    "FlowRun": "._flow",
     "Future": "._future",
     "Job": "._job",
     "LocalCluster": "._local",

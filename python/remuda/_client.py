@@ -12,13 +12,14 @@ import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar
 
-from . import _commands, _task
+from . import _commands, _native, _task
 from ._commands import CommandArguments, FileArguments, Input, JobName, PlanArguments, Request
 from ._connection import Connection, Connector, HasConnector, find_program
 from ._display import _notebook
 from ._earlier import _resume, _reuse
 from ._earlier._generation import generation
 from ._errors import ClusterError, ClusterNotFound, say, tell, warn
+from ._flow import FlowRun
 from ._future import Future, gather
 from ._job import Job, interrupt_jobs
 from ._lock import Lock
@@ -369,6 +370,27 @@ class Client:
         request = self._request(keywords, FileArguments)
         request.file = os.fspath(path)
         return self._submit(request)
+
+    def submit_flow(
+        self,
+        path: StrPath,
+        variables: Mapping[str, object] | None = None,
+        *,
+        fresh: str | Iterable[str] = (),
+    ) -> FlowRun:
+        """Submits a file with `flow = "NAME"`. `variables` and `fresh` are `--set` and `--fresh`."""
+        texts = {
+            name: str(value).lower() if isinstance(value, bool) else str(value)
+            for name, value in (variables or {}).items()
+        }
+        fresh = [fresh] if isinstance(fresh, str) else list(fresh)
+        return FlowRun(
+            _native.FlowRun.submit(self._connection().native, os.fspath(path), texts, fresh)
+        )
+
+    def flow_run(self, path: StrPath) -> FlowRun:
+        """Finds the last run of the flow in this file."""
+        return FlowRun(_native.FlowRun.find(self._connection().native, os.fspath(path)))
 
     def plan_command(
         self, args: Sequence[StrPath], **keywords: Unpack[PlanArguments]

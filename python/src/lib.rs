@@ -14,6 +14,7 @@ mod debug;
 mod errors;
 mod exit;
 mod files;
+mod flows;
 mod jobs;
 mod library;
 mod link;
@@ -33,6 +34,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<files::Files>()?;
     module.add_class::<files::Stamp>()?;
     module.add_class::<files::Writer>()?;
+    module.add_class::<flows::FlowRun>()?;
     module.add_class::<jobs::Jobs>()?;
     module.add_class::<library::Library>()?;
     module.add_class::<lock::Claim>()?;

@@ -26,7 +26,7 @@ fn receipt(job: &Job) -> Receipt {
     (job.id().to_string(), python_notes(job.notes_with_kinds()))
 }
 
-fn json(view: &impl Serialize) -> PyResult<String> {
+pub(crate) fn json(view: &impl Serialize) -> PyResult<String> {
     serde_json::to_string(view).map_err(|it| PyValueError::new_err(it.to_string()))
 }
 

@@ -70,6 +70,38 @@ def test_align(shell, tmp_path):
     assert shell("samtools view all.bam | sort").stdout == local
 
 
+def test_variants(shell, tmp_path):
+    draw = random.Random(2)
+    genome = {name: "".join(draw.choices("ACGT", k=2_000)) for name in ("chr1", "chr2")}
+    (tmp_path / "ref.fa").write_text("".join(f">{name}\n{text}\n" for name, text in genome.items()))
+    sheet = ["sample,lane,fastq"]
+    for number, sample in enumerate(["T1", "N1", "T2", "N2", "thin"]):
+        at = 500 + 200 * number
+        own = [text[:at] + "AC"[text[at] == "A"] + text[at + 1 :] for text in genome.values()]
+        for lane in "12":
+            starts = draw.sample(range(1_900), 10 if sample == "thin" else 400)
+            reads = (
+                f"@r{it}\n{draw.choice(own)[it : it + 100]}\n+\n{'I' * 100}\n" for it in starts
+            )
+            (tmp_path / f"{sample} {lane}.fq").write_text("".join(reads))
+            sheet.append(f"{sample},{lane},{sample} {lane}.fq")
+    (tmp_path / "lanes.csv").write_text("\n".join(sheet))
+    (tmp_path / "pairs.csv").write_text("patient,tumour,normal\np2,T2,N2\np3,thin,N1\np1,T1,N1\n")
+    notes = shell("$EXAMPLES/variants/run.sh", "bwa", "samtools", "bcftools").stderr
+    assert "merge has skipped sample=thin" in notes
+    local = shell(r"""mkdir plain; cd plain; cp ../ref.fa .; bwa index ref.fa
+        for n in 2 1; do
+            for s in T$n N$n; do
+                cat ../$s*.fq | bwa mem -R "@RG\tID:$s\tSM:$s" ref.fa - | samtools sort -o $s.bam
+            done
+            bcftools mpileup -f ref.fa T$n.bam N$n.bam | bcftools call -mv |
+                bcftools query -f '%CHROM:%POS[ %SAMPLE=%GT]\n'
+        done""").stdout
+    assert local.count("1/1") == 8
+    assert (tmp_path / "report.txt").read_text() == local
+    assert sorted(os.listdir(tmp_path / "vcf")) == ["p1.vcf", "p2.vcf"]
+
+
 def test_convert(shell, tmp_path):
     (tmp_path / "wav").mkdir()
     for name in ("one", "it's {2}", "-three.b"):

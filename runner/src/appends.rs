@@ -23,7 +23,7 @@ impl Appends {
             let mut is_quoted = false;
             let word = String::from_iter(rest.chars().take_while(|letter| {
                 is_quoted ^= "'\"".contains(*letter);
-                is_quoted || !u8::try_from(*letter).is_ok_and(crate::shell::ends_word)
+                is_quoted || !u8::try_from(*letter).is_ok_and(node::shell::ends_word)
             }));
             let name = word.rsplit('/').next().unwrap_or_default().replace(['\'', '"'], "");
             self.has_computed_name |= name.contains(['$', '`', '\\']);

@@ -7,9 +7,36 @@ use clap::Args;
 use launch::dev::core_count;
 use proto::time::Duration;
 use remuda::Limits;
+use remuda::flags::FlowArgs;
 
 const ITEMS: &str = "Items";
 const CLUSTER: &str = "On a cluster";
+
+/// A flow says these things in its file.
+const NOT_WITH_FILE: [&str; 22] = [
+    "words",
+    "keep_order",
+    "tag",
+    "line_buffer",
+    "halt",
+    "timeout",
+    "image",
+    "conda",
+    "null",
+    "max_args",
+    "fill",
+    "colsep",
+    "param",
+    "table",
+    "each_file",
+    "each_line",
+    "array",
+    "environment",
+    "secret",
+    "in_place",
+    "include",
+    "allow_large",
+];
 
 const EXAMPLES: &str = "\
 Examples:
@@ -56,6 +83,11 @@ pub struct Run {
     /// Run tasks in a conda environment, as `remuda submit` does
     #[arg(long, value_name = "FILE")]
     pub(crate) conda: Option<PathBuf>,
+    /// Run the flow in this TOML file, and fetch its results
+    #[arg(long, value_name = "FILE", conflicts_with_all = NOT_WITH_FILE)]
+    pub(crate) file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) flow: FlowArgs,
     /// One word is text for bash, and several are a program with its arguments
     #[arg(value_name = "COMMAND", trailing_var_arg = true)]
     pub(crate) words: Vec<OsString>,

@@ -1,9 +1,9 @@
 //! Refuses commands that are written for another tool, and would succeed here with another meaning.
 
+use node::shell;
 use terminal::failure::Failure;
 
 use crate::placeholder::Offer;
-use crate::shell;
 
 /// The words that are syntax in a shell, and so a mistake among arguments.
 const OPERATORS: [&str; 12] =

@@ -81,7 +81,7 @@ pub(crate) fn name_item(value: &mut Vec<u8>, folder: &Path) -> Option<Named> {
 /// Returns the relative paths that the words of a command may name.
 pub(crate) fn named_in(words: &[Vec<u8>]) -> impl Iterator<Item = Named> {
     let parts = words.iter().flat_map(|word| {
-        word.split(|byte| crate::shell::ends_word(*byte) || b"'\"=".contains(byte))
+        word.split(|byte| node::shell::ends_word(*byte) || b"'\"=".contains(byte))
     });
     let mut follows_exclusion = false;
     let paths = parts

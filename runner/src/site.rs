@@ -57,10 +57,10 @@ pub(crate) enum Kind {
 }
 
 /// Returns the cluster that the user has named.
-fn cluster_name(flags: &Run) -> Option<String> {
+pub(crate) fn cluster_name(flag: Option<String>) -> Option<String> {
     // Each task has that variable. A run inside one would wait for the slot that it takes.
     let is_nested = std::env::var_os("REMUDA_TASK").is_some();
-    let name = flags.cluster.clone().or(std::env::var(find::VARIABLE).ok().filter(|_| !is_nested));
+    let name = flag.or(std::env::var(find::VARIABLE).ok().filter(|_| !is_nested));
     let name = name.filter(|name| !name.is_empty())?;
     let folder = match ClusterLookup::of_process(Some(name.clone())).find() {
         Ok(found) => found.folder,
@@ -129,7 +129,7 @@ fn count_slots(cluster: &Cluster) -> Result<usize, Failure> {
 
 impl<'a> Site<'a> {
     pub(crate) fn open(flags: &'a Run, folder: &Path) -> Result<Site<'a>, Failure> {
-        match cluster_name(flags) {
+        match cluster_name(flags.cluster.clone()) {
             Some(name) => Site::of_cluster(flags, folder, &name),
             None => Site::of_this_machine(flags, folder),
         }

@@ -11,10 +11,13 @@ use crate::placeholder::Field;
 use crate::site::{Kind, Site};
 use crate::tasks::Tasks;
 use crate::template::{Surroundings, Template};
-use crate::{functions, tally};
+use crate::{flow, functions, tally};
 
 /// Runs `remuda run`.
 pub fn run(flags: &Run) -> Result<(), Failure> {
+    if let Some(path) = &flags.file {
+        return flow::run(path, flags);
+    }
     let folder = std::env::current_dir().context(|| "find the current folder".into())?;
     let typed = items::command_of(flags);
     let mut sources = Sources::of(flags)?;

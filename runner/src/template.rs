@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
+use node::shell::{self, Place, Quoting, Reader, is_of_name};
 use terminal::failure::Failure;
 
 use crate::habits;
 use crate::placeholder::{Field, Item, Offer, Placeholder};
-use crate::shell::{self, Place, Quoting, Reader, is_of_name};
 
 /// The commands of bash that are no programs.
 const BUILT_IN: [&str; 14] = [
@@ -347,18 +347,9 @@ fn take_slots(
             None => habits::refuse_look_alike(before, inner, offer)?,
             Some(placeholder) => {
                 let range = start..start + inner.len() + 2;
-                let follows_variable =
-                    before.iter().rfind(|byte| !is_of_name(**byte)) == Some(&b'$');
-                let could_be_descriptor =
-                    text.get(range.end).is_some_and(|next| b"<>".contains(next));
+                let must_part = shell::must_part(before, &text[range.end..]);
                 text[range.clone()].fill(b'x');
-                slots.push(Slot {
-                    range,
-                    placeholder,
-                    place,
-                    must_part: follows_variable || could_be_descriptor,
-                    meets_arithmetic: false,
-                });
+                slots.push(Slot { range, placeholder, place, must_part, meets_arithmetic: false });
             }
         }
     }

@@ -17,18 +17,12 @@ import re
 import shutil
 import subprocess
 import sys
-import tempfile
 import time
 import urllib.request
-from collections.abc import Iterator
-from typing import NamedTuple
 
+import compare_flows
 import compare_pipeline
-
-import remuda
-
-CPUS = len(os.sched_getaffinity(0))
-PROGRAMS = pathlib.Path(sys.executable).parent
+from measuring import CPUS, cluster, run
 
 JOBS = """
 [[job]]
@@ -57,35 +51,6 @@ rule again:
     output: "again/{sample}"
     shell: "cat {input} >{output}"
 """
-
-
-class Run(NamedTuple):
-    seconds: float
-    peak_mib: float
-    stdout: str
-
-
-def run(program: str, *arguments: str) -> Run:
-    start = time.perf_counter()
-    with tempfile.NamedTemporaryFile("r") as peak:
-        # A child of this process would begin with the peak of this one.
-        command = ["time", "-f", "%M", "-o", peak.name, str(PROGRAMS / program), *arguments]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=3000)
-        if done.returncode:
-            sys.exit(f"{program} has failed: {done.stderr}")
-        return Run(time.perf_counter() - start, int(peak.read()) / 1024, done.stdout)
-
-
-@contextlib.contextmanager
-def cluster(slots: int) -> Iterator[remuda.LocalCluster]:
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        remuda.LocalCluster(slots, folder=f"{folder}/cluster") as started,
-    ):
-        os.chdir(folder)
-        os.environ["REMUDA_CLUSTER"] = started.address
-        yield started
-        os.chdir("/")
 
 
 def add_samples(numbers: range, *folders: str) -> None:
@@ -254,6 +219,8 @@ CASES = {
     **compare_pipeline.CASES,
     "samples": lambda: one_more_sample(10_000, True),
     "many-samples": lambda: one_more_sample(100_000, False),
+    "flow": lambda: compare_flows.one_more_lane(1_000, True),
+    "large-flow": lambda: compare_flows.one_more_lane(10_000, False),
     "objects": one_changed_object,
     "items": one_more_item,
     "slow": slow_samples,

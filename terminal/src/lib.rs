@@ -4,6 +4,7 @@
 
 pub mod connect;
 pub mod diagnosis;
+pub mod download;
 pub mod failure;
 pub mod lookout;
 pub mod output;

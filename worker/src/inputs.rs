@@ -24,6 +24,7 @@ mod read_only;
 mod results;
 pub(crate) mod sharing;
 mod shown;
+pub(crate) mod step;
 #[cfg(test)]
 mod tests;
 mod trees;

@@ -42,7 +42,12 @@ fn fetch_once(client: &Client) -> Result<(BackupPiece, Vec<u8>), ClientError> {
 
 /// Returns true if the masters can keep garbage collection away from a running backup.
 pub fn has_holds(client: &Client) -> Result<bool> {
-    Ok(client.loss_state()?.0.format >= 4)
+    Ok(data_format(client)? >= 4)
+}
+
+pub(crate) fn data_format(client: &Client) -> Result<u32> {
+    let (state, _) = client.loss_state()?;
+    Ok(state.format)
 }
 
 /// Runs `work` under such a hold.

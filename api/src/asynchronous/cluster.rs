@@ -9,12 +9,14 @@ use uuid::Uuid;
 use crate::asynchronous::background::unblock;
 use crate::asynchronous::content::Content;
 use crate::asynchronous::feed::Feed;
+use crate::asynchronous::flow::FlowRun;
 use crate::asynchronous::job::Job;
 use crate::asynchronous::lock::{Lock, LockMode};
 use crate::asynchronous::results::TaskResult;
 use crate::blocking;
 use crate::command::Command;
 use crate::error::Result;
+use crate::flows::{FlowFile, PlannedStep};
 use crate::requests::source::Source;
 use crate::requests::transaction::Transaction;
 use crate::requests::transfer::{Stored, Transferred, Upload};
@@ -490,5 +492,26 @@ impl Cluster {
     /// Lists the keys and invitations of a closed cluster. An open cluster has none.
     pub async fn access_keys(&self) -> Result<Vec<AccessKey>> {
         self.call(blocking::Cluster::access_keys).await
+    }
+}
+
+/// # Flows
+impl Cluster {
+    /// Submits the tasks of a flow that no earlier run has done, and ends those that it no longer has.
+    pub async fn submit_flow(&self, file: &FlowFile) -> Result<FlowRun> {
+        let file = file.clone();
+        self.call(move |cluster| cluster.submit_flow(&file)).await.map(FlowRun)
+    }
+
+    /// Says what [`Cluster::submit_flow`] would do. It imports URLs and software, and changes nothing else.
+    pub async fn plan_flow(&self, file: &FlowFile) -> Result<Vec<PlannedStep>> {
+        let file = file.clone();
+        self.call(move |cluster| cluster.plan_flow(&file)).await
+    }
+
+    /// Finds the last run of the flow in this file.
+    pub async fn flow_run(&self, file: impl AsRef<Path>) -> Result<FlowRun> {
+        let file = file.as_ref().to_owned();
+        self.call(move |cluster| cluster.flow_run(file)).await.map(FlowRun)
     }
 }

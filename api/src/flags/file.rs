@@ -5,6 +5,8 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use clap::Args;
+use client::internal::Code;
 use node::text;
 use serde::Deserialize;
 use toml::de::{DeTable, DeValue};
@@ -12,14 +14,61 @@ use toml::{Spanned, Table, Value};
 
 use super::reading::{standard_input, start_of};
 use super::submit::Submit;
-use crate::command::Command;
+use crate::command::{Command, Identity};
 use crate::error::{Error, Result};
+use crate::options::Limits;
 
 /// The maximum size of the file.
 const FILE_BYTES: u64 = 16 << 20;
 
 /// The flags that apply to the whole command and not to one job.
 const NOT_OF_A_JOB: [&str; 5] = ["file", "wait", "dry-run", "json", "cluster"];
+
+impl Submit {
+    /// Returns the path of `--file` if that is a flow, with the limits for all its steps.
+    pub fn flow_file(&self) -> Result<Option<(&Path, Limits)>> {
+        // Reading a pipe would use it up.
+        let is_flow = |path: &&Path| {
+            path.is_file()
+                && read_text(path, "")
+                    .and_then(|text| parse_file(&text, ""))
+                    .is_ok_and(|file| file.contains_key("flow"))
+        };
+        let wants_flow = !self.flow.set.is_empty() || !self.flow.fresh.is_empty();
+        let Some(path) = self.file.as_deref().filter(|path| wants_flow || is_flow(path)) else {
+            return Ok(None);
+        };
+        let paths = [&self.each_line, &self.table, &self.image, &self.conda, &self.workdir];
+        let counts = [
+            self.each_file.len(),
+            self.param.len(),
+            self.environment.len(),
+            self.inputs.len(),
+            self.after.len(),
+            self.after_any.len(),
+            self.after_each.len(),
+        ];
+        let switches = [
+            self.array.is_some(),
+            self.stdin.is_some(),
+            self.in_place,
+            self.upload,
+            self.keep_links,
+        ];
+        let changes_results = self.settings.words().iter().any(|(flag, _)| {
+            ["output", "only-changed", "access", "input-paths"].contains(&flag.as_str())
+        });
+        if changes_results
+            || switches.contains(&true)
+            || paths.iter().any(|path| path.is_some())
+            || counts.iter().any(|count| *count > 0)
+        {
+            return Err(Error::invalid("the rows, files and software of a flow stand in its file")
+                .with_hint("write {var:NAME} in the step, and choose with --set NAME=VALUE"));
+        }
+        Ok(Some((path, Limits { settings: self.settings.clone() })))
+    }
+}
 
 impl Command {
     /// Reads the jobs of a file, as `remuda submit --file` does. See
@@ -45,13 +94,41 @@ impl Command {
             let filled =
                 own.and_then(|own| command.fill(flags.cloned().into_iter().chain([own]).collect()));
             filled.map_err(|error| error.verbatim().within(&command.origin))?;
+            command.apply_own_reuse(table);
+            let flags = Submit::augment_args(clap::Command::new("submit"));
+            let is_flag = |key: &str| {
+                flags.get_arguments().any(|flag| flag.get_long() == Some(&key.replace('_', "-")))
+            };
+            for (key, _) in
+                table.iter().filter(|(key, value)| value.as_bool() == Some(false) && !is_flag(key))
+            {
+                command.notes.push(
+                    Code::IgnoredOption,
+                    [format!(
+                        "{key} = false means nothing, unless the file begins with flow = \"NAME\""
+                    )],
+                );
+            }
             Ok(command)
         };
         (1..).zip(&jobs(path, &name)?).map(command).collect()
     }
+
+    /// A step knows better than the command line when it must run, so the stricter of the two counts.
+    fn apply_own_reuse(&mut self, step: &Table) {
+        let own = step.get("reuse");
+        let reuses = matches!(self.identity, Identity::OfContent | Identity::OfTasks(_));
+        if reuses && own == Some(&Value::Boolean(false)) {
+            self.identity = Identity::Random;
+        } else if matches!(self.identity, Identity::OfTasks(_))
+            && let Some(unit @ ("job" | "tasks")) = own.and_then(Value::as_str)
+        {
+            self.reuse_by(unit);
+        }
+    }
 }
 
-fn jobs(path: &Path, name: &str) -> Result<Vec<Table>> {
+pub(crate) fn read_text(path: &Path, name: &str) -> Result<String> {
     let bytes = match path == Path::new("-") {
         true => standard_input("--file", FILE_BYTES)?,
         false => start_of(path, FILE_BYTES + 1)
@@ -61,13 +138,23 @@ fn jobs(path: &Path, name: &str) -> Result<Vec<Table>> {
         return Err(Error::invalid(format!("{name} has more than 16 MiB"))
             .with_hint("use --table for many tasks"));
     }
-    let content = text::decode(&bytes)
-        .map_err(|it| Error::invalid(it.sentence(name)).with_hint(it.hint(name)))?;
-    let mut file = parse(&content).map_err(|error| {
+    text::decode(&bytes).map_err(|it| Error::invalid(it.sentence(name)).with_hint(it.hint(name)))
+}
+
+pub(crate) fn parse_file(content: &str, name: &str) -> Result<Table> {
+    parse(content).map_err(|error| {
         let (line, why) =
-            text::explain_syntax(&content, error.span().map_or(0, |it| it.start), error.message());
+            text::explain_syntax(content, error.span().map_or(0, |it| it.start), error.message());
         Error::invalid(format!("line {line} of {name} is not TOML: {why}"))
-    })?;
+    })
+}
+
+fn jobs(path: &Path, name: &str) -> Result<Vec<Table>> {
+    let mut file = parse_file(&read_text(path, name)?, name)?;
+    if file.contains_key("flow") {
+        return Err(Error::invalid(format!("{name} is a flow"))
+            .with_hint("give `remuda submit --file` its path, or call submit_flow"));
+    }
     let jobs = file
         .remove("job")
         .and_then(|it| it.try_into::<Vec<Table>>().ok())
@@ -91,19 +178,23 @@ fn parse(content: &str) -> Result<Table, toml::de::Error> {
                 keep_digits(
                     it,
                     content,
-                    is_text || ["command", "env", "name", "param"].contains(&&**key.get_ref()),
+                    is_text
+                        || ["command", "env", "name", "param", "when", "unless"]
+                            .contains(&&**key.get_ref()),
                 )
             }),
             _ => {}
         }
     }
     let mut file = DeTable::parse(content)?;
-    file.get_mut().iter_mut().for_each(|(_, it)| keep_digits(it, content, false));
+    file.get_mut()
+        .iter_mut()
+        .for_each(|(key, it)| keep_digits(it, content, key.get_ref() == "vars"));
     Table::deserialize(toml::de::Deserializer::from(file))
 }
 
 /// Converts a table to the equivalent command line.
-fn words(table: &Table) -> Result<Vec<OsString>, String> {
+pub(crate) fn words(table: &Table) -> Result<Vec<OsString>, String> {
     let mut words = Vec::new();
     let mut command = Vec::new();
     for (key, value) in table {
@@ -143,7 +234,7 @@ fn words(table: &Table) -> Result<Vec<OsString>, String> {
     Ok(words.into_iter().chain(["--".to_owned()]).chain(command).map(OsString::from).collect())
 }
 
-fn scalar(value: &Value) -> Option<String> {
+pub(crate) fn scalar(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Integer(_) | Value::Float(_) => Some(value.to_string()),

@@ -53,7 +53,7 @@ impl Command {
     }
 
     /// Takes from the layers, the top one first, and then from the script. Returns all layers.
-    pub(super) fn fill(&mut self, mut layers: Vec<Submit>) -> Result<Vec<Submit>> {
+    pub(crate) fn fill(&mut self, mut layers: Vec<Submit>) -> Result<Vec<Submit>> {
         layers.iter().for_each(|flags| self.fill_place(flags));
         self.fill_program(&layers)?;
         layers.extend(self.read_directives()?);

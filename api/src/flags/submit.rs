@@ -54,9 +54,11 @@ pub struct Submit {
     #[arg(long, value_name = "[OUTPUT=]PATH", conflicts_with = "file")]
     pub(super) get: Vec<OsString>,
     /// Submit the jobs of a TOML file (- for standard input): each [[job]] has these flags as keys,
-    /// and `command`
+    /// and `command`. One that begins with flow = "NAME" is a flow
     #[arg(long, value_name = "FILE", value_parser = local_path(), conflicts_with_all = ["script", "command", "name", "job", "noop"])]
     pub(super) file: Option<PathBuf>,
+    #[command(flatten)]
+    pub flow: FlowArgs,
     /// The job's UUID; submitting the same job under it again is harmless [default: a new one]
     #[arg(long, value_name = "UUID")]
     pub(super) job: Option<JobId>,
@@ -158,9 +160,24 @@ pub struct Submit {
     pub(super) command: Vec<OsString>,
 }
 
+/// The flags for the file of a flow.
+#[derive(Clone, Debug, Args)]
+pub struct FlowArgs {
+    /// Give a variable of the flow another value [repeatable]
+    #[arg(long, value_name = "NAME=VALUE", requires = "file", hide_short_help = true, value_parser = assignment)]
+    pub set: Vec<(String, String)>,
+    /// Run a step of the flow again, or the rows with a value or COLUMN=VALUE [repeatable]
+    #[arg(long, value_name = "STEP|VALUE", requires = "file", hide_short_help = true)]
+    pub fresh: Vec<String>,
+}
+
+fn assignment(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(name, value)| (name.into(), value.into())).ok_or("write NAME=VALUE")
+}
+
 impl Submit {
     /// Parses words as the flags of `remuda submit`. The error is a single line.
-    pub(super) fn parse(words: Vec<OsString>) -> Result<Submit, String> {
+    pub(crate) fn parse(words: Vec<OsString>) -> Result<Submit, String> {
         let command = clap::Command::new("submit").no_binary_name(true).disable_help_flag(true);
         let parsed = Submit::augment_args(command).try_get_matches_from(words);
         parsed.and_then(|it| Submit::from_arg_matches(&it)).map_err(|error| {

@@ -19,7 +19,7 @@ use super::provenance::{Conflict, Provenance};
 use crate::error::Result;
 
 /// The inode, the length and the time of the last change. No program can set that time.
-type Stamp = (u64, u64, i64, i64);
+pub(crate) type Stamp = (u64, u64, i64, i64);
 
 /// The files of one layout for jobs of one name, as the fetch of one job sees them.
 pub(super) struct Record {
@@ -74,7 +74,7 @@ fn place_of(folder: &Path, layout: &Layout, job_name: &str) -> Option<PathBuf> {
     Some(crate::local::home::cache_folder("fetched")?.join(name))
 }
 
-fn stamp_of(it: &Metadata) -> Stamp {
+pub(crate) fn stamp_of(it: &Metadata) -> Stamp {
     (it.ino(), it.len(), it.ctime(), it.ctime_nsec())
 }
 

@@ -7,7 +7,7 @@ use node::pattern::{ALTERNATIVES, expand_braces};
 use crate::error::{Error, Result};
 
 /// Fails if there is no match.
-pub(super) fn matches(pattern: &str) -> Result<Vec<PathBuf>> {
+pub(crate) fn matches(pattern: &str) -> Result<Vec<PathBuf>> {
     let mut files = plain_matches(pattern)?;
     // Braces may also be a part of names.
     if files.is_empty() && pattern.contains('{') {

@@ -141,10 +141,25 @@ impl ResolvedCommand {
         self.set_for_single_tasks(&draft, &mut extras, &pending, &mut notes)?;
 
         let mut draft = check_complete(draft, extras, &pending, &self.dependencies)?;
+        let mut empty_rows = Vec::new();
         for input in pending.values_mut() {
             if let PendingSource::Rows(rows) = &mut input.source {
                 rows.read_cells(command, &draft)?;
+                empty_rows.push(rows.empty_rows());
             }
+        }
+        // One empty cell among several is an optional input.
+        let without_files =
+            empty_rows.into_iter().reduce(|one, other| &one & &other).unwrap_or_default();
+        if let Some(first) = without_files.first() {
+            notes.push(
+                Code::MissingEntry,
+                [format!(
+                    "{} rows name no file at all, and run without one; the first is row {}",
+                    without_files.len(),
+                    first + 1
+                )],
+            );
         }
         notes.append(draft.notes_with_kinds());
         self.prepare_for_reuse(&mut draft, &mut notes)?;

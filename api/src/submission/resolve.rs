@@ -188,6 +188,14 @@ impl Resolver<'_> {
         let job = self.cluster(text)?.job_to_use(text)?;
         let status = job.status()?;
         let original = job.whole_job()?.id();
+        if self.names.len() > 1 && text.parse::<JobId>().is_err() {
+            notes.push(
+                Code::OutsideJob,
+                [format!(
+                    "{text} is none of these jobs, but the earlier job {original} of the cluster"
+                )],
+            );
+        }
         notes.push(Code::OtherOwner, job.owner_note()?);
         let needed = |job: Uuid| Needed::Job(JobId(job.as_u128()));
         Ok(Found {

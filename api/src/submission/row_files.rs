@@ -1,6 +1,6 @@
 //! Finds and stores the files that the rows of a job name, as in `--input reads={fastq}`.
 
-use std::collections::{BTreeMap, btree_map};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -93,32 +93,26 @@ impl RowInput {
             )
             .with_hint("write a URL, or upload the files and write name:NAME/PATH"));
         } else {
-            existing(text, local)
+            existing(Path::new(""), text, local)
         };
-        let shown = || format!("{:?}", path.as_os_str());
-        let metadata = path.metadata().map_err(|error| {
-            let hint = match text.trim_ascii() != text {
-                true => "remove the blanks around it",
-                false => {
-                    "a relative path starts at the current folder; an empty cell gives no input"
-                }
-            };
-            Error::invalid(format!("cannot find {}: {error}", shown())).with_hint(hint)
-        })?;
-        if node::keys::holds_keys(&path) {
-            return Err(Error::invalid(format!(
-                "{} holds keys, which every member could read",
-                shown()
-            )));
-        } else if !metadata.is_file() && !metadata.is_dir() {
-            return Err(Error::invalid(format!("{} is neither a file nor a folder", shown())));
-        }
-        std::fs::File::open(&path)
-            .map_err(|error| Error::invalid(format!("cannot read {}: {error}", shown())))?;
+        let hint = match text.trim_ascii() != text {
+            true => "remove the blanks around it",
+            false => "a relative path starts at the current folder; an empty cell gives no input",
+        };
+        check_local(&path, hint)?;
         let own = Extent::of_path(&path)?;
         self.extent =
             Extent { files: self.extent.files + own.files, bytes: self.extent.bytes + own.bytes };
         Ok(Cell::Local(path))
+    }
+
+    /// Returns the `{index}` of each row whose cell is empty.
+    pub(super) fn empty_rows(&self) -> BTreeSet<u64> {
+        self.cells
+            .iter()
+            .filter(|(_, cell)| matches!(cell, Cell::Empty))
+            .map(|(index, _)| *index)
+            .collect()
     }
 
     /// Returns true if some rows name URLs, which only workers can look at.
@@ -173,13 +167,13 @@ impl RowInput {
     }
 }
 
-fn stored(name: Vec<u8>, mode: u16, node: Node) -> RowFile {
+pub(crate) fn stored(name: Vec<u8>, mode: u16, node: Node) -> RowFile {
     let mode = if matches!(node, Node::File { .. }) { mode } else { 0o755 };
     RowFile::Stored(Entry { name, mode, modified: None, node })
 }
 
 /// Finds a stored file. `folders` remembers the folders of earlier rows.
-fn stored_cell(
+pub(crate) fn stored_cell(
     cluster: &Cluster,
     source: &Source,
     folders: &mut BTreeMap<String, Resolved>,
@@ -211,11 +205,30 @@ fn stored_cell(
 }
 
 /// Returns the path that a cell means: as it is, or else as a shell, a URL or Windows would spell it.
-fn existing(text: &[u8], of_url: Option<&[u8]>) -> PathBuf {
+pub(crate) fn existing(folder: &Path, text: &[u8], of_url: Option<&[u8]>) -> PathBuf {
     let decoded = of_url.map(|path| Vec::from_iter(percent_encoding::percent_decode(path)));
-    let own = with_home(decoded.as_deref().unwrap_or(text));
+    let own = folder.join(with_home(decoded.as_deref().unwrap_or(text)));
     let slashed = Vec::from_iter(text.iter().map(|byte| if *byte == b'\\' { b'/' } else { *byte }));
-    Some(with_home(&slashed))
+    Some(folder.join(with_home(&slashed)))
         .filter(|path| slashed != text && !own.exists() && path.exists())
         .unwrap_or(own)
+}
+
+/// Fails unless a path can be uploaded. The hint is for a missing one.
+pub(crate) fn check_local(path: &Path, hint: &str) -> Result<()> {
+    let shown = || format!("{:?}", path.as_os_str());
+    let metadata = path.metadata().map_err(|error| {
+        Error::invalid(format!("cannot find {}: {error}", shown())).with_hint(hint)
+    })?;
+    if node::keys::holds_keys(path) {
+        return Err(Error::invalid(format!(
+            "{} holds keys, which every member could read",
+            shown()
+        )));
+    } else if !metadata.is_file() && !metadata.is_dir() {
+        return Err(Error::invalid(format!("{} is neither a file nor a folder", shown())));
+    }
+    std::fs::File::open(path)
+        .map_err(|error| Error::invalid(format!("cannot read {}: {error}", shown())))?;
+    Ok(())
 }

@@ -60,7 +60,7 @@ impl Command {
     }
 
     /// Returns true if the command says which tasks it has.
-    pub(super) fn has_own_tasks(&self) -> bool {
+    pub(crate) fn has_own_tasks(&self) -> bool {
         !matches!(self.tasks, Tasks::One) || self.numbers.is_some() || self.makes_rows()
     }
 

@@ -85,6 +85,27 @@ impl CheckedCommand {
         Ok(file)
     }
 
+    /// Stores the programs and software of a flow's steps. Workers import, also for a `client` that stores nothing.
+    pub(crate) fn store_templates(
+        all: Vec<CheckedCommand>,
+        cluster: &Cluster,
+        client: &Client,
+        watcher: &mut dyn Watcher,
+    ) -> Result<Vec<Submission>> {
+        let importer = if client.stores() { client } else { cluster.client() };
+        let mut imported = Vec::new();
+        let mut templates = Vec::new();
+        for mut command in all {
+            command.store_pending(cluster, importer, watcher, &mut imported)?;
+            templates.push(
+                command
+                    .store(cluster, client, &[], &mut |so_far| watcher.stored(so_far))?
+                    .submission,
+            );
+        }
+        Ok(templates)
+    }
+
     /// Returns the UUID that the job has, unless reuse derives one.
     pub(super) fn choose_uuid(&self) -> Result<JobId> {
         Ok(if let Identity::Given(job) = self.identity { job } else { client::new_job_id()? })

@@ -9,6 +9,7 @@ use remuda::ErrorKind;
 use remuda::blocking::{Cluster, Job};
 use remuda::flags::OutputArgs;
 use remuda::view::{JobFilter, JobState, JobStatus};
+use runner::flow::LastRun;
 use terminal::connect::{OrFail, cluster, job_to_change};
 use terminal::failure::Failure;
 use terminal::output;
@@ -46,6 +47,9 @@ pub(super) fn priority(flags: &Priority) -> Result<(), Failure> {
 
 /// Runs `remuda forget`.
 pub(super) fn forget(flags: &Forget) -> Result<(), Failure> {
+    if let Some(path) = &flags.file {
+        return LastRun::find(path, &flags.listing.cluster_args)?.forget(flags.older);
+    }
     let cluster = cluster(&flags.listing.cluster_args)?;
     let Some(text) = &flags.job else { return forget_all(&cluster, flags.listing.json) };
     let job = job_to_change(&cluster, text)?;

@@ -5,13 +5,14 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use client::internal::Code;
-use node::stop::Stop;
 use remuda::blocking::Job;
 use remuda::remote::S3Location;
 use remuda::view::TableFormat;
 use remuda::{Layout, Source, Upload};
+use runner::flow::LastRun;
 use terminal::connect::{cluster, job_to_read};
-use terminal::failure::{Context, Failure};
+use terminal::download::guard_download;
+use terminal::failure::Failure;
 use terminal::output;
 use terminal::output::progress::{RemoteBar, TransferBar};
 
@@ -81,7 +82,10 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
 
 /// Runs `remuda get`.
 pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
-    let source = Source::parse(&flags.source)?;
+    if let Some(path) = &flags.file {
+        return LastRun::find(path, &flags.cluster_args)?.fetch(flags.overwrite);
+    }
+    let source = Source::parse(flags.source.as_deref().unwrap_or_default())?;
     if !flags.layouts.is_empty() {
         let layouts: Vec<_> = flags.layouts.iter().map(Layout::parse).collect::<Result<_, _>>()?;
         let job = job_of(&source).filter(|job| source.to_string() == format!("job:{job}"));
@@ -129,19 +133,6 @@ pub(crate) fn results(flags: &Results) -> Result<(), Failure> {
         .write_table(if flags.json { TableFormat::Jsonl } else { TableFormat::Csv }, &mut printer);
     printer.0?;
     output::notes(Code::Incomplete, written?);
-    Ok(())
-}
-
-/// Installs a signal handler that cleans up the download.
-pub(super) fn guard_download() -> Result<(), Failure> {
-    let failed = || "watch for signals".to_owned();
-    node::stop::survive_file_size_limit().context(failed)?;
-    let stop = Stop::on_signals().context(failed)?;
-    let asked = stop.clone();
-    stop.on_request(move || {
-        client::abandon_downloads();
-        Failure::interrupted(&asked).report();
-    });
     Ok(())
 }
 

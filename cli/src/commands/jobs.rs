@@ -8,6 +8,7 @@ use remuda::ErrorKind;
 use remuda::blocking::Cluster;
 use remuda::flags::Numbers;
 use remuda::view::{JobFilter, JobStatus};
+use runner::flow::LastRun;
 use terminal::connect::{cluster, job_to_change, job_to_read};
 use terminal::failure::Failure;
 use terminal::output::human::Table;
@@ -24,12 +25,18 @@ const LISTED_CHARACTERS: usize = 60;
 
 /// Runs `remuda wait`.
 pub(crate) fn wait(flags: &OneJob) -> Result<(), Failure> {
+    if let Some(path) = &flags.file {
+        return LastRun::find(path, &flags.cluster_args)?.wait();
+    }
     let cluster = cluster(&flags.cluster_args)?;
     super::waiting::wait_for(&cluster, &[job_to_change(&cluster, &flags.job)?])
 }
 
 /// Runs `remuda status`.
 pub(crate) fn status(flags: &Status) -> Result<(), Failure> {
+    if let Some(path) = &flags.file {
+        return LastRun::find(path, &flags.listing.cluster_args)?.print_status(flags.listing.json);
+    }
     let cluster = cluster(&flags.listing.cluster_args)?;
     let mut job = job_to_read(&cluster, &flags.job)?.status()?;
     if !flags.listing.json {
@@ -40,6 +47,9 @@ pub(crate) fn status(flags: &Status) -> Result<(), Failure> {
 
 /// Runs `remuda cancel`.
 pub(crate) fn cancel(flags: &Cancel) -> Result<(), Failure> {
+    if let Some(path) = &flags.file {
+        return LastRun::find(path, &flags.listing.cluster_args)?.cancel(flags.listing.json);
+    }
     let cluster = cluster(&flags.listing.cluster_args)?;
     let cancel = |job: &str| show(&cancel_one(&cluster, job)?, flags.listing.json);
     // Cancel the other jobs even if one is unknown.

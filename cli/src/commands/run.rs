@@ -97,6 +97,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Revoke(flags) => access::revoke(&flags),
         Command::Cluster(flags) => cluster::run(&flags),
         Command::Config(flags) => config::run(&flags),
+        Command::Schema => terminal::output::print(&format!("{:#}\n", remuda::flows::schema())),
         Command::Completion(flags) => completion::print(flags.shell),
         Command::Man(flags) => completion::write_pages(&flags.dir),
     }

@@ -16,6 +16,9 @@ use terminal::output::progress::RemoteBar;
 use terminal::output::{self, json};
 
 pub(crate) fn run(mut flags: Submit) -> Result<(), Failure> {
+    if let Some((path, limits)) = flags.flow_file()? {
+        return runner::flow::submit(path, &limits, &flags);
+    }
     let commands = flags.commands()?;
     let found = OnceCell::new();
     let connect = &|| found.get_or_init(|| connect::cluster(&flags.listing.cluster_args)).clone();
@@ -69,7 +72,7 @@ pub(crate) fn run(mut flags: Submit) -> Result<(), Failure> {
     })?;
     let mut failures = Vec::from_iter(outcome.err());
     if has_downloads {
-        super::files::guard_download()?;
+        terminal::download::guard_download()?;
     }
     for (job, command) in fetches {
         if let Err(failure) = super::files::lay_out(job, command.layouts(), false) {

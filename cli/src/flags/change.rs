@@ -30,11 +30,17 @@ pub(crate) struct ChangeJob {
 )]
 pub(crate) struct Forget {
     /// Job: UUID or unique UUID prefix, name, or `last`
-    #[arg(required_unless_present = "all")]
+    #[arg(required_unless_present_any = ["all", "file"])]
     pub(crate) job: Option<String>,
     /// Forget all your jobs that have ended, also the named ones, with their results
     #[arg(long, conflicts_with = "job")]
     pub(crate) all: bool,
+    /// Forget all runs of this flow
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["job", "all"])]
+    pub(crate) file: Option<PathBuf>,
+    /// With --file, keep the last run
+    #[arg(long, requires = "file", conflicts_with_all = ["job", "all"])]
+    pub(crate) older: bool,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
 }

@@ -28,7 +28,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     ("Set up a cluster", &["up", "down", "pool", "serve", "cluster", "ring", "config"]),
     ("Control access", &["invite", "join", "access", "token", "secret", "revoke"]),
-    ("This program", &["completion", "man", "help"]),
+    ("This program", &["schema", "completion", "man", "help"]),
 ];
 
 /// The arguments that `-h` shows, for the commands whose whole help does not fit on a screen.

@@ -74,7 +74,8 @@ impl Client {
 
     /// Makes later answers at least as new as the leader's state is now. Otherwise they may come from a
     /// master that lags.
-    pub(crate) fn catch_up(&self) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn catch_up(&self) -> Result<(), ClientError> {
         let (reply, pending) = completion();
         let exchange = Exchange::new(encode(&AwaitedQuery::default(), &[&[]]), None)?;
         self.call(exchange.fresh(), Caller::Records(Box::new(|result| reply.complete(result))));

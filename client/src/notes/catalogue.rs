@@ -125,6 +125,10 @@ catalogue! {
     Dependency "Other jobs" {
         /// A name means the job of another person or project.
         OtherOwner = "other_owner",
+        /// A job file names a job that is not one of its own.
+        OutsideJob = "outside_job",
+        /// A step of a flow has skipped some rows.
+        Skipped = "skipped",
         /// A UUID means only a retry, or a job whose other parts stay.
         PartOfJob = "part_of_job",
         /// The tasks of two jobs may not belong together as their numbers say.

@@ -6,3 +6,4 @@ pub(crate) mod output_paths;
 pub(crate) mod outputs;
 pub(crate) mod sections;
 pub(crate) mod segment_map;
+pub(crate) mod step_results;

@@ -11,7 +11,6 @@ use crate::error::ClientError;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::Lineage;
 use crate::notes::Code;
-use crate::upload::TOO_LONG;
 
 /// A job for which a plan is made.
 pub(super) struct NewJob<'a> {
@@ -39,8 +38,7 @@ impl<'a> NewJob<'a> {
         client: &'a Client,
         submission: &'a Submission,
     ) -> Result<NewJob<'a>, ClientError> {
-        let mut full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
-        full.description = client.whole_description(full.description)?;
+        let full = client.description_of(submission)?;
         let content =
             client.content_of(submission.task_count, &submission.program, full.clone())?;
         Ok(NewJob { client, submission, full, content, refused: Vec::new() })

@@ -159,7 +159,7 @@ impl Client {
         )
     }
 
-    fn submit_with_runs(
+    pub(super) fn submit_with_runs(
         &self,
         submission: Submission,
         runs: &[ReusedRun],

@@ -4,7 +4,9 @@ use proto::description::{JobDescription, Options, Runtime};
 
 /// Returns the texts in which workers replace placeholders.
 pub(crate) fn texts<'a>(job: &'a JobDescription, options: &'a Options) -> Vec<&'a [u8]> {
-    let mut texts: Vec<&[u8]> = job.inputs.iter().map(|it| it.entry.as_bytes()).collect();
+    // The `{index}` by which a task finds the file of its row is not the user's.
+    let inputs = job.inputs.iter().filter(|input| !options.row_inputs.contains(&input.name));
+    let mut texts: Vec<&[u8]> = inputs.map(|input| input.entry.as_bytes()).collect();
     texts.extend(options.results.iter().map(|it| it.path.as_bytes()));
     texts.extend(job.outputs.iter().map(String::as_bytes));
     if let Runtime::Command { arguments, .. } = &job.runtime {

@@ -49,6 +49,7 @@ pub(super) fn read(from: LinesFrom, texts: &[&[u8]], is_exact: bool) -> Result<T
         if is_exact { Some(Header::first(&clean)) } else { Header::find(&clean, &placeholders) };
     let header = header.ok_or_else(no_task)?;
     check_header(&header, &name)?;
+    check_names(&header.names, &name, &placeholders)?;
     let mut notes = Vec::from_iter((!header.is_first).then(|| {
         let line = header.row.line;
         format!("line {line} of {name} has the command's columns, so it is the header; the lines above it are not tasks")
@@ -110,7 +111,7 @@ pub(super) fn take(
     let mut notes = Vec::new();
     let mut columns = None;
     if let Some(header) = &given.header {
-        check_names(header, "the table")?;
+        check_names(header, "the table", &placeholders)?;
         let used = placeholders.columns(header, &mut notes)?;
         if let Some(word) = placeholders.words().find(|word| used.iter().all(|it| it.1 != **word)) {
             let text = format!("{{{word}}} is not a column of the tasks, which have {header:?}");
@@ -157,11 +158,17 @@ fn check_header(header: &Header<'_>, name: &str) -> Result<(), DraftError> {
     if header.row.fields.iter().any(|it| str::from_utf8(it).is_err()) {
         return Err(not_text(NotText::NotUtf8(header.row.line), name));
     }
-    check_names(&header.names, name)
+    Ok(())
 }
 
-fn check_names(names: &[String], name: &str) -> Result<(), DraftError> {
-    if let Some(reserved) = names.iter().find(|it| RESERVED.contains(&it.as_str())) {
+fn check_names(
+    names: &[String],
+    name: &str,
+    placeholders: &Placeholders,
+) -> Result<(), DraftError> {
+    if let Some(reserved) =
+        names.iter().find(|name| RESERVED.contains(&name.as_str()) && placeholders.has(name))
+    {
         let text = format!(
             "a column of {name} is named {reserved}, but {{{reserved}}} has a meaning of its own"
         );

@@ -97,6 +97,15 @@ impl JobTasks {
 }
 
 impl Client {
+    pub(crate) fn put_list(&self, list: TaskList) -> Result<Lines, ClientError> {
+        let text_length = list.text.len() as u64;
+        Ok(Lines {
+            text: self.put_bytes(list.text)?,
+            text_length,
+            offsets: self.put_bytes(list.offsets)?,
+        })
+    }
+
     /// Fetches the tasks of a job. Those of a retry are the ones that it repeats.
     pub fn tasks_of(&self, whole: &Lineage) -> Result<JobTasks, ClientError> {
         let full = self.describe_fully(whole.id())?.0;

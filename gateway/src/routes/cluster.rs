@@ -32,6 +32,9 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("GET /api/v1/nodes", "List the nodes", |call, Nothing {}| {
             Ok(call.cluster().nodes()?)
         }),
+        Route::new("GET /api/v1/flows", "List the last run of each flow", |call, Nothing {}| {
+            Ok(call.cluster().flows()?)
+        }),
         Route::new("GET /api/v1/pools", "List the pools of workers", |call, Nothing {}| {
             Ok(call.cluster().pools()?)
         }),

@@ -19,6 +19,9 @@ use crate::{child, serve};
 /// The first argument that makes this program such a worker. Its configuration is its standard input.
 pub const WORKER_ENTRY: &str = "--private-worker";
 
+/// The label of the workers for a project's flows. It begins with [`LOCAL_RUN_LABEL`].
+pub const FLOW_LABEL: &str = "remuda.local/flows";
+
 /// Dropping this value stops the worker.
 #[derive(Debug)]
 pub struct OwnWorker {
@@ -46,7 +49,12 @@ impl OwnWorker {
         let telemetry = socket(".pub");
         let masters = servers.addresses.clone();
         let user = rustix::process::geteuid().as_raw().to_string();
-        let labels = toml::Table::from_iter([(format!("{LOCAL_RUN_LABEL}{name}"), true.into())]);
+        // The tasks of a flow have folders of their own, and the worker of any later run may take them.
+        let is_for_flows = servers.is_for_flows;
+        let label =
+            if is_for_flows { FLOW_LABEL.to_owned() } else { format!("{LOCAL_RUN_LABEL}{name}") };
+        let labels = toml::Table::from_iter([(label, true.into())]);
+        let inputs = if is_for_flows { "auto" } else { "materialise" };
         let config = toml::toml! {
             [node]
             name = name
@@ -59,7 +67,8 @@ impl OwnWorker {
             slots = slot_count
             cpu_milli = cpu_milli
             user = user
-            inputs = "materialise"
+            inputs = inputs
+            inherit_env = is_for_flows
             resources = labels
         };
         let spawn = || -> std::io::Result<OwnWorker> {
@@ -119,7 +128,8 @@ pub fn worker_main() -> Result<(), Failure> {
     serve::end_with(std::env::args().nth(2).and_then(|pid| pid.parse().ok()).unwrap_or(0))?;
     let mut config: worker::config::Config =
         serve::load_file(Path::new("/proc/self/fd/0"))?.settings;
-    config.worker.is_attached = true;
+    // Otherwise it serves a flow.
+    config.worker.is_attached = !config.worker.inherit_env;
     // A low limit is enough for a few slots.
     _ = node::descriptors::raise();
     let data = config.node.data.clone();

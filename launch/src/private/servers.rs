@@ -19,6 +19,9 @@ use crate::flags::{DevFolder, DevStart};
 /// The first argument that makes this program the supervisor.
 pub const SERVERS_ENTRY: &str = "--private-servers";
 
+/// The argument that makes the supervisor keep the data.
+const FOR_FLOWS: &str = "flows";
+
 const IDLE_VARIABLE: &str = "REMUDA_RUN_IDLE";
 /// Estimated: time for a look at a failed job, and for the next try.
 const IDLE_TIME: Duration = Duration::from_secs(120);
@@ -35,7 +38,8 @@ const LOG: &str = "log";
 #[derive(Debug)]
 pub struct Servers {
     pub addresses: Vec<String>,
-    pub(super) folder: PathBuf,
+    pub folder: PathBuf,
+    pub(super) is_for_flows: bool,
     _users: File,
 }
 
@@ -49,7 +53,15 @@ impl Servers {
 
     /// Finds the servers, or starts them.
     pub fn join() -> Result<Servers, Failure> {
-        let folder = private_folder::of_cluster();
+        Servers::join_in(private_folder::of_cluster(), false)
+    }
+
+    /// Finds or starts the servers of a project's flows, whose data stays when they end.
+    pub fn join_for_flows(folder: PathBuf) -> Result<Servers, Failure> {
+        Servers::join_in(folder, true)
+    }
+
+    fn join_in(folder: PathBuf, is_for_flows: bool) -> Result<Servers, Failure> {
         let around = folder.with_file_name("");
         let lock = || -> io::Result<[File; 2]> {
             DirBuilder::new().recursive(true).mode(0o700).create(&around)?;
@@ -62,21 +74,28 @@ impl Servers {
         };
         let [users, _starter] = lock().context(|| format!("use {}", around.display()))?;
         if !dev::lock::is_held(&folder) {
-            start(&folder)?;
+            start(&folder, is_for_flows)?;
         }
         let lookup = ClusterLookup::of_process(Some(folder.display().to_string()));
         let found = lookup.find().context(|| "find the private cluster".into())?;
-        Ok(Servers { addresses: found.addresses, folder, _users: users })
+        Ok(Servers { addresses: found.addresses, folder, is_for_flows, _users: users })
     }
 }
 
-fn start(folder: &Path) -> Result<(), Failure> {
+fn start(folder: &Path, is_for_flows: bool) -> Result<(), Failure> {
     let log = folder.with_file_name(LOG);
     let await_addresses = || -> io::Result<usize> {
         // Servers that were killed have left it. What a run must remember is in its journal.
-        _ = fs::remove_dir_all(folder);
+        if !is_for_flows {
+            _ = fs::remove_dir_all(folder);
+        }
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg(SERVERS_ENTRY).arg(folder).current_dir("/").env_clear();
+        command
+            .arg(SERVERS_ENTRY)
+            .arg(folder)
+            .args(is_for_flows.then_some(FOR_FLOWS))
+            .current_dir("/")
+            .env_clear();
         command.envs(std::env::var_os(IDLE_VARIABLE).map(|time| (IDLE_VARIABLE, time)));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(File::create(&log)?);
         let stdout = command.spawn()?.stdout.expect("it is a pipe");
@@ -105,8 +124,11 @@ pub fn servers_main() -> Result<(), Failure> {
     let users =
         open(&folder.with_file_name(USERS)).context(|| "open the lock of the runs".into())?;
     let machines = folder.with_file_name("..");
+    let is_for_flows = std::env::args_os().nth(3).is_some_and(|word| word == FOR_FLOWS);
     std::thread::spawn(move || {
-        remove_abandoned(&machines);
+        if !is_for_flows {
+            remove_abandoned(&machines);
+        }
         await_idle(&users, idle_time);
         // New runs wait until this process has ended.
         std::mem::forget(users);
@@ -124,6 +146,9 @@ pub fn servers_main() -> Result<(), Failure> {
         is_private: true,
         ..DevStart::default()
     })?;
+    if is_for_flows {
+        return Ok(());
+    }
     fs::remove_dir_all(&folder).context(|| format!("remove {}", folder.display()))
 }
 

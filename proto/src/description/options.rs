@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::JobId;
+use crate::ids::{FileId, JobId};
 use crate::secret::TASK_KEY;
 use crate::time::Duration;
 
@@ -199,6 +199,11 @@ options! {
     /// The folder inside [`WORKDIR_INPUT`] in which tasks start. All that a task changes in that input is
     /// an output, with its path from this folder, or else below [`MIRROR_ROOT`].
     28 mirrored: Option<Vec<u8>> => Results,
+    /// For a step of a flow: the file of its [`StepPlan`](crate::flow::StepPlan).
+    29 step_plan: Option<FileId> => Results,
+    /// The owner's jobs with temporary outputs. All their readers are submitted, so each is forgotten once it and
+    /// they have succeeded.
+    30 releases: Vec<JobId> => Execution,
 }
 
 /// Returns the data format that introduced a setting.

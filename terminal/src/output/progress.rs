@@ -40,6 +40,15 @@ impl Progress {
         Progress::new(ProgressBar::no_length(), WALK)
     }
 
+    /// Creates a place for lines that change.
+    pub fn text() -> Progress {
+        Progress::new(ProgressBar::no_length(), "{msg}")
+    }
+
+    pub fn show_text(&self, text: String) {
+        self.bar.set_message(text);
+    }
+
     /// Creates a line for an upload of files.
     pub fn files() -> Progress {
         Progress::new(ProgressBar::no_length(), FILES)

@@ -9,6 +9,7 @@ mod chaos;
 mod cli;
 mod deployment;
 mod failures;
+mod flows;
 mod interfaces;
 mod jobs;
 mod life;

@@ -22,6 +22,7 @@ use super::dates::Dates;
 use super::error::{InputError, is_link, missing, no_entry};
 use super::lines::LineReader;
 use super::mounted::NamedInputs;
+use super::step::StepInputs;
 use super::view::{JobInputs, JobOutputsInput, Trees, unnamed};
 use crate::logic::job::JobSpec;
 
@@ -84,7 +85,9 @@ impl Fetch<'_> {
         JobOutputsInput::protect(&mut results, self);
         let lines = spec.description.lines;
         let lines = lines.map(|lines| LineReader::new(self.client.clone(), lines));
-        Ok(JobInputs { spec, inputs, trees, program, lines, results, parts })
+        let step =
+            spec.options.step_plan.map(|plan| StepInputs::read(self.client, plan)).transpose()?;
+        Ok(JobInputs { spec, inputs, trees, program, lines, results, parts, step })
     }
 
     /// Checks that the inputs exist and mounts them. Without the check, a task would get a less

@@ -11,6 +11,7 @@ use proto::ids::FileId;
 use super::change_watch::ChangeWatch;
 use super::error::InputError;
 use super::lines::LineReader;
+use super::step::StepInputs;
 use crate::logic::job::JobSpec;
 use crate::runtime::Cancel;
 
@@ -30,12 +31,14 @@ pub(crate) struct JobInputs {
     pub(crate) results: Vec<JobOutputsInput>,
     /// The folder that tasks with such inputs see as `$REMUDA_PARTS`.
     pub(crate) parts: PathBuf,
+    /// Set for a step of a flow.
+    pub(crate) step: Option<StepInputs>,
 }
 
 impl JobInputs {
     /// Returns false if the job has only a program or lines, which no task reads through the mount.
     pub(crate) fn has_data(&self) -> bool {
-        has_data(&self.spec)
+        has_data(&self.spec) || self.step.is_some()
     }
 
     /// Returns the names of the inputs in the folder `inputs`.

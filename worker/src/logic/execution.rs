@@ -106,7 +106,8 @@ impl Worker {
             let job_age = if description.is_of_local_run() {
                 Some(now.since(since()).min(LOCAL_RUN_AGE))
             } else {
-                (is_call || options.mirrored.is_some()).then(|| now.since(since()))
+                (is_call || options.mirrored.is_some() || options.step_plan.is_some())
+                    .then(|| now.since(since()))
             };
             let written = Written {
                 outcome,

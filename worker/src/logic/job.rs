@@ -54,7 +54,12 @@ impl std::error::Error for InvalidJob {}
 impl JobSpec {
     /// Returns the inputs that tasks see in `$REMUDA_INPUTS`.
     pub(crate) fn data_inputs(&self) -> impl Iterator<Item = &Input> {
-        self.description.inputs.iter().filter(|it| !self.options.is_software(&it.name))
+        // The tasks of a flow get their files from its plan.
+        let is_step = self.options.step_plan.is_some();
+        self.description
+            .inputs
+            .iter()
+            .filter(move |input| !is_step && !self.options.is_software(&input.name))
     }
 
     /// Returns the trees of which each task sees another entry.

@@ -38,7 +38,7 @@ use crate::cgroup::Cgroup;
 use crate::disk_space::{self, FoundCache};
 use crate::inputs::{InputError, JobInputs, Prepared, SharedUse, Shown};
 use crate::logic::RunningStage;
-use crate::logic::verdict::{Circumstances, End, Reads};
+use crate::logic::verdict::{Circumstances, Disk, End, Reads};
 use crate::running::RunningGuard;
 use crate::running::RunningTask;
 use crate::spawn::ReportStart;
@@ -98,6 +98,9 @@ impl CommandRuntime {
         Observed { around, listed }: Observed<'_>,
         cancel: &Cancel,
     ) -> Result<Ended, RunError> {
+        if !stage.find_step(task, prepared.view())? {
+            return Ok(Ended::SKIPPED);
+        }
         let wake = self.wake.register_with(cancel)?;
         let failed_before = prepared.failed_reads();
         let cache = self.context.inputs.cache().map(FoundCache::new);
@@ -163,7 +166,7 @@ impl CommandRuntime {
             around.save_met_outage = failures.last_met_outage;
             notes.push(Code::Checkpoint, failures.notice());
         }
-        let ended = ended?;
+        let mut ended = ended?;
         if is_disturbed() && !cancel.is_cancelled() {
             let text = "a task has changed a job: input that it shared with others";
             return Err(InputError::Trouble(text.to_owned()).into());
@@ -175,6 +178,10 @@ impl CommandRuntime {
         notes.coded().for_each(|(code, text)| explain(folder, &write_notice(code, text)));
         if matches!(ended.end, End::Failed { .. }) {
             around.disk = folder.examine_disk(task, ended.was_full, cache.as_ref());
+        }
+        // A full disk must not pass for the verdict of a filter.
+        if let Some(step) = stage.sources.step.as_mut().filter(|_| around.disk == Disk::HadRoom) {
+            ended.end = step.judge(ended.end);
         }
         Ok(ended)
     }
@@ -301,7 +308,8 @@ impl CommandRuntime {
         let ending = self.ending_of(ended, around, task, &mut folder, cancel);
         listed.is_at(RunningStage::Outputs);
 
-        let trace = folder.look(left_no_processes);
+        // The report of a flow's task is yet to be written into that folder.
+        let trace = folder.look(left_no_processes && stage.sources.step.is_none());
         if left_no_processes && !task.spec.description.keep_scratch {
             stage.sources.private = Private::All;
         }

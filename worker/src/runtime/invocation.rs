@@ -53,6 +53,8 @@ pub(super) struct Invocation<'a> {
     pub(super) view: Option<&'a JobInputs>,
     /// The folder that the task sees as `$REMUDA_INPUTS`.
     pub(super) inputs: &'a Path,
+    /// The filled arguments, if it is the task of a flow.
+    pub(super) step_arguments: Option<&'a [Vec<u8>]>,
     /// The task's working folder.
     pub(super) start: &'a Path,
     /// The newest mount that the task must see.
@@ -102,8 +104,12 @@ impl Invocation<'_> {
         };
         let mut space = ARGUMENTS_BYTES;
         let mut filled = Vec::with_capacity(arguments.len());
-        for argument in arguments {
-            let argument = self.places.fill(argument, space).ok_or_else(|| {
+        for argument in self.step_arguments.unwrap_or(arguments) {
+            let argument = match self.step_arguments {
+                Some(_) => (argument.len() <= space).then(|| argument.clone()),
+                None => self.places.fill(argument, space),
+            };
+            let argument = argument.ok_or_else(|| {
                 let text = "with {line} and {index} put in, the arguments take more than 6 MiB, \
                             which is more than Linux takes";
                 RunError::Task(Cause::NotStarted, text.to_owned())
@@ -168,12 +174,17 @@ impl Invocation<'_> {
         let jobs = jobs.chain(self.folder.secrets.variables());
         let of_transfer =
             self.context.for_transfers.iter().filter(|_| self.task.spec.options.is_transfer);
+        // Reuse in a flow compares neither the place of a row, nor its unused columns.
+        let is_hidden = |name: &OsString| {
+            self.step_arguments.is_some() && (name == "REMUDA_INDEX" || name == "REMUDA_LINE")
+        };
         own.chain(jobs)
             .chain(of_transfer.cloned())
             .chain(devices)
             .chain(remudas)
             .chain(line)
             .chain(memory_variable(self.task.memory_bytes))
+            .filter(|(name, _)| !is_hidden(name))
             .collect()
     }
 }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use node::keys::holds_keys_with;
 use node::pattern::Pattern;
 use proto::description::PATH_BYTES;
+use proto::flow;
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
 use proto::mirror::MirrorReport;
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
@@ -28,6 +29,7 @@ use super::inside::{open_inside, open_root};
 use super::leftovers::Leftovers;
 use super::mirror::Mirror;
 use super::stamp::Stamp;
+use super::step::StepTask;
 
 /// The maximum number of outputs of one task. It equals the limit for an input, because outputs may
 /// become inputs.
@@ -60,6 +62,7 @@ pub(super) struct Sources {
     /// The folder in which every change is an output.
     pub(super) mirror: Option<Mirror>,
     pub(super) leftovers: Option<Leftovers>,
+    pub(super) step: Option<StepTask>,
 }
 
 /// The files of a task that nobody changes after its end, so that they can be stored later, and cached.
@@ -127,6 +130,8 @@ pub(super) struct Listing<'a> {
     patterns: Vec<(Pattern, bool)>,
     own: Vec<(PathBuf, bool)>,
     is_in_scratch: bool,
+    /// For the task of a flow, the names of its inputs. Only a pattern that begins with one looks there.
+    given_names: Option<BTreeSet<Vec<u8>>>,
     followed_folders: usize,
     cancel: &'a Cancel,
 }
@@ -154,11 +159,12 @@ impl<'a> Listing<'a> {
             patterns: sources.patterns.iter().map(|text| (Pattern::new(text), false)).collect(),
             own: own.chain(sources.inputs.iter().map(|path| (path.clone(), true))).collect(),
             is_in_scratch: sources.start.is_none(),
+            given_names: sources.step.as_ref().map(|step| step.given_names.clone()),
             followed_folders: 0,
             cancel,
         };
         listing.add_all(&folder.scratch(), OUTPUTS, Some(0))?;
-        if !listing.patterns.is_empty() {
+        if !listing.patterns.is_empty() && sources.step.as_ref().is_none_or(StepTask::runs) {
             let first_match = listing.listed.len();
             listing.takes_stamps = sources.old.is_some();
             listing.add_all(sources.start.as_ref().unwrap_or(&folder.scratch()), b"", None)?;
@@ -170,6 +176,14 @@ impl<'a> Listing<'a> {
             listing
                 .add_changes(mirror, folder)
                 .or_else(|error| listing.record_unreadable(b"folder", error))?;
+        }
+        if let Some(step) = &sources.step {
+            // No file of the task may pass for the report.
+            let has_namesake =
+                listing.listed.iter().any(|output| output.name == flow::REPORT_OUTPUT.as_bytes());
+            if step.report != flow::Report::default() || has_namesake {
+                listing.add_report(flow::REPORT_OUTPUT, &flow::encode(&step.report), folder)?;
+            }
         }
         listing.separate_names();
         Ok(listing)
@@ -367,8 +381,9 @@ impl<'a> Listing<'a> {
         let is_matched =
             |end| self.patterns.iter().any(|(it, _)| it.matches(&parts[..end].join(&b'/')));
         let is_of_patterns = link.path == link.name && link.links.is_empty();
-        // An unchanged target is not an output.
+        // An unchanged target is not an output, and the next step of a flow may take only the link.
         !self.takes_stamps
+            && self.given_names.is_none()
             && !target.starts_with(b"/")
             && (lowest >= floor || (is_of_patterns && (1..=parts.len()).any(is_matched)))
     }
@@ -420,7 +435,12 @@ impl<'a> Listing<'a> {
         // The folder of outputs is already listed.
         let is_outputs = self.is_in_scratch && path == OUTPUTS;
         let mut choice = Choice::Nothing;
+        let top = path.split(|byte| *byte == b'/').next().unwrap_or_default();
+        let is_input = self.given_names.as_ref().is_some_and(|names| names.contains(top));
         for (pattern, is_met) in &mut self.patterns {
+            if is_input && !pattern.text().as_bytes().starts_with(top) {
+                continue;
+            }
             if is_outputs {
                 *is_met |= pattern.reaches_into(path) && pattern.text().starts_with("outputs/");
             } else if pattern.matches(path) {

@@ -51,6 +51,8 @@ mod software;
 mod stage;
 mod stamp;
 mod startup;
+mod step;
+mod step_layout;
 mod storage_view;
 mod streams;
 mod supervision;

@@ -207,8 +207,18 @@ impl<'a> Gathering<'a> {
             self.move_into_tree();
         }
 
-        let unmatched =
-            listing.unmatched().filter_map(|at| sources.given.get(at)).filter(|_| is_done);
+        let mut unmatched = Vec::from_iter(listing.unmatched().filter(|_| is_done));
+        if let Some(step) = &sources.step {
+            for position in std::mem::take(&mut unmatched) {
+                if step.runs() && !step.rules.optional_outputs.contains(&sources.given[position]) {
+                    listing.lose(format!(
+                        "the task has not made its output {}",
+                        sources.patterns[position]
+                    ));
+                }
+            }
+        }
+        let unmatched = unmatched.into_iter().filter_map(|position| sources.given.get(position));
         let what = if sources.old.is_some() { "nothing new" } else { "nothing" };
         let mut notes = Vec::from_iter(unmatched.map(|pattern| {
             let text = format!("{what} in the working folder matches --output {pattern}");

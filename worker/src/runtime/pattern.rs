@@ -1,5 +1,6 @@
 //! Fills the placeholders in a pattern of `--output`.
 
+use node::pattern::escape;
 use proto::description::{PATH_BYTES, substitute};
 
 /// Puts a task's values into the text of a pattern, so that they match only themselves. The error
@@ -18,19 +19,6 @@ pub(super) fn fill(text: &str, places: &[(&str, &[u8])]) -> Result<String, Strin
         ));
     }
     Ok(parts.join("/"))
-}
-
-fn escape(value: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in value.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            text.extend("*?[]{\\".contains(character).then_some('\\'));
-            text.push(character);
-        }
-        // A pattern is text. This class matches the bytes that are not.
-        text.push_str(&"[!\u{1}-\u{10ffff}]".repeat(chunk.invalid().len()));
-    }
-    text
 }
 
 #[cfg(test)]

@@ -55,7 +55,9 @@ pub(super) struct TaskInput {
 impl PerTaskInputs {
     /// Returns true if the tasks of a job can have any.
     pub(super) fn exist(view: &JobInputs) -> bool {
-        view.spec.per_task_inputs().next().is_some() || !view.results.is_empty()
+        view.spec.per_task_inputs().next().is_some()
+            || !view.results.is_empty()
+            || view.step.is_some()
     }
 
     /// Lets a task of root change its `job:` inputs, as it could when they were copies. A checkpoint

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use client::Notes;
 use client::internal::Code;
 use proto::description::PlaceholderValues;
-use proto::status::Cause;
+use proto::flow::INPUTS_FOLDER;
 
 use super::cancel::Cancel;
 use super::checkpoints::{Resumed, Surroundings};
@@ -16,7 +16,6 @@ use super::folder::TaskFolder;
 use super::input_search::InputSearch;
 use super::invocation::Invocation;
 use super::mirror::Mirror;
-use super::pattern;
 use super::per_task_inputs::PerTaskInputs;
 use super::software::{Software, Wish};
 use super::stage::Stage;
@@ -29,6 +28,8 @@ use crate::inputs::{JobInputs, Prepared};
 /// The surroundings of one attempt.
 pub(super) struct Setup {
     places: PlaceholderValues,
+    /// Set for the task of a flow.
+    arguments: Option<Vec<Vec<u8>>>,
     inputs: PathBuf,
     pub(super) start: PathBuf,
     /// The newest mount that the program must see.
@@ -56,9 +57,8 @@ impl Setup {
         folder.keeps_whole_stderr = options.mirrored.is_some() || description.is_of_local_run();
         let origin = origin(description, task.index)?;
         let mut places = values(description, options, origin, prepared.line(origin, cancel)?)?;
-        if options.fills_outputs {
-            stage.sources.patterns = filled_patterns(&description.outputs, &places)?;
-        }
+        stage.find_step(task, prepared.view())?;
+        stage.fill_patterns(task.spec, &places)?;
         let view = prepared.view();
         let mut input_gaps = Vec::new();
         let mut checkpoint = match options.checkpoint {
@@ -74,7 +74,18 @@ impl Setup {
         }
         let mut own = PerTaskInputs::default();
         let mut inputs = folder.inputs();
-        if let Some(view) = view {
+        let mut arguments = None;
+        if let Some(step) = &mut stage.sources.step {
+            stage.held.mounted.extend(step.provide(
+                &context.inputs,
+                &context.client,
+                folder,
+                dates,
+            )?);
+            stage.sources.inputs.push(step.root.clone());
+            arguments = Some(step.arguments(description, folder)?);
+            inputs = folder.scratch().join(INPUTS_FOLDER);
+        } else if let Some(view) = view {
             let search = InputSearch {
                 provider: &context.inputs,
                 view,
@@ -100,7 +111,11 @@ impl Setup {
         if let Some(mut checkpoint) = checkpoint {
             folder.allow_checkpoints()?;
             checkpoint.surroundings.add_places(own.paths());
+            checkpoint.surroundings.add_places(stage.sources.step.iter().map(|step| &*step.root));
             resumed = Some(checkpoint.restore(&context.client, folder, cancel)?);
+        }
+        if let Some(step) = &stage.sources.step {
+            step.link(folder, description.writable_inputs, cancel).map_err(RunError::of_copying)?;
         }
         let mut notes = Notes::default();
         notes.push(Code::IncompleteInput, input_gaps);
@@ -126,6 +141,7 @@ impl Setup {
         let mount = stage.has_layer().then(|| folder.path()).or(view.map(|view| &*view.inputs));
         Ok(Setup {
             places,
+            arguments,
             inputs,
             start: stage.sources.start.clone().unwrap_or_else(|| folder.scratch()),
             mount: mount.map(Path::to_owned).unwrap_or_default(),
@@ -148,13 +164,21 @@ impl Setup {
         // Only a process in an image sees the folders of its PATH.
         let looks_up = software.is_none();
         let software = software.as_ref();
-        Invocation { task, places, folder, view, inputs, start, mount, context, software, looks_up }
+        let step_arguments = self.arguments.as_deref();
+        Invocation {
+            task,
+            places,
+            step_arguments,
+            folder,
+            view,
+            inputs,
+            start,
+            mount,
+            context,
+            software,
+            looks_up,
+        }
     }
-}
-
-fn filled_patterns(given: &[String], values: &PlaceholderValues) -> Result<Vec<String>, RunError> {
-    let filled = given.iter().map(|given| pattern::fill(given, &values.places()));
-    filled.collect::<Result<_, _>>().map_err(|error| RunError::Task(Cause::OutputFailed, error))
 }
 
 fn surroundings(folder: &TaskFolder, view: Option<&JobInputs>) -> Surroundings {

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use node::clock::{Clock, time_of_day};
-use proto::description::{STDIN_INPUT, Start, WORKDIR_INPUT};
+use proto::description::{PlaceholderValues, STDIN_INPUT, Start, WORKDIR_INPUT};
 use proto::status::Cause;
 
 use super::cancel::Cancel;
@@ -16,9 +16,13 @@ use super::folder::TaskFolder;
 use super::input_mounts::InputMounts;
 use super::leftovers::{Leftovers, WarnedJobs};
 use super::listing::{Listing, Sources};
+use super::pattern;
 use super::per_task_inputs::{HeldInputs, PerTaskInputs};
+use super::step::StepTask;
+use super::task::Task;
 use super::writable_inputs::WritableInputs;
 use crate::inputs::dates::Dates;
+use crate::inputs::placeholders::origin;
 use crate::inputs::{Inputs, JobInputs};
 use crate::logic::job::JobSpec;
 use crate::spawn::TaskUser;
@@ -44,6 +48,40 @@ impl Stage {
             mounts: InputMounts::default(),
             held: HeldInputs::default(),
         }
+    }
+
+    /// Finds the inputs of a flow's task, once. Returns false if they say that it does not run.
+    pub(super) fn find_step(
+        &mut self,
+        task: &Task<'_>,
+        view: Option<&JobInputs>,
+    ) -> Result<bool, RunError> {
+        if self.sources.step.is_none()
+            && let Some(step) = view.and_then(|view| view.step.as_ref())
+        {
+            self.sources.step =
+                Some(StepTask::find(step, origin(&task.spec.description, task.index)?)?);
+        }
+        Ok(self.sources.step.as_ref().is_none_or(StepTask::runs))
+    }
+
+    /// Puts the task's values into the patterns of its outputs.
+    pub(super) fn fill_patterns(
+        &mut self,
+        spec: &JobSpec,
+        values: &PlaceholderValues,
+    ) -> Result<(), RunError> {
+        let of_step = self.sources.step.as_ref().map(StepTask::placeholders);
+        let values = match &of_step {
+            Some(values) => values.iter().map(|(name, value)| (name.as_str(), *value)).collect(),
+            None if spec.options.fills_outputs => values.places(),
+            None => return Ok(()),
+        };
+        let filled: Result<_, _> =
+            self.sources.given.iter().map(|given| pattern::fill(given, &values)).collect();
+        self.sources.patterns =
+            filled.map_err(|error| RunError::Task(Cause::OutputFailed, error))?;
+        Ok(())
     }
 
     /// Returns true if the task may have a mount of its own.
@@ -79,6 +117,7 @@ impl Stage {
         if matches!(spec.options.start, Start::InPlace(_))
             || spec.options.is_transfer
             || self.sources.mirror.is_some()
+            || self.sources.step.is_some()
         {
             return;
         }

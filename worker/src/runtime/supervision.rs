@@ -48,6 +48,18 @@ pub(super) struct Ended {
     pub(super) has_whole_files: bool,
 }
 
+impl Ended {
+    /// The end of a task that had no need to start.
+    pub(super) const SKIPPED: Ended = Ended {
+        end: End::Succeeded,
+        cpu: Duration::ZERO,
+        peak_memory_bytes: 0,
+        left_no_processes: true,
+        was_full: false,
+        has_whole_files: true,
+    };
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Phase {
     Running,

@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use proto::flow::StoredFile;
 use proto::name::Pointer;
 use proto::tree::{Entry, Folder, Node};
 
@@ -56,6 +57,38 @@ impl Client {
             folders.push(Entry { name, mode: 0o755, modified: None, node });
         }
         Ok((storing.finish(Path::new("the rows' files"), &Folder::new(folders)?)?.pointer, notes))
+    }
+
+    /// Stores files and folders, and returns them in the same order, with notes for the user.
+    #[doc(hidden)]
+    pub fn put_each(
+        &self,
+        files: Vec<RowFile>,
+        progress: &mut dyn FnMut(TreeProgress),
+    ) -> Result<(Vec<StoredFile>, Vec<String>), ClientError> {
+        let options = FolderOptions { links: Links::FollowOutside, ..FolderOptions::default() };
+        let mut storing = TreeUpload::new(self, progress);
+        let mut notes = Vec::new();
+        let mut stored = Vec::new();
+        for file in files {
+            let Entry { name, mode, node, .. } = match file {
+                RowFile::Local(path) => local_entry(&path, options, &mut storing, &mut notes)?,
+                RowFile::Stored(entry) => entry,
+            };
+            let Pointer { is_tree, file, length } = match node {
+                Node::File { file, length } => Pointer { is_tree: false, file, length },
+                Node::Tree { tree, length } => Pointer { is_tree: true, file: tree, length },
+                Node::Folder(folder) => self.put_folder(&folder)?,
+                Node::Link { target } => {
+                    return Err(ClientError::IsLink {
+                        target: String::from_utf8_lossy(&target).into(),
+                    });
+                }
+            };
+            stored.push(StoredFile { name, mode, file, length, is_tree });
+        }
+        storing.finish(Path::new("the inputs"), &Folder::new(Vec::new())?)?;
+        Ok((stored, notes))
     }
 }
 

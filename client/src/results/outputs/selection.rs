@@ -92,6 +92,13 @@ impl Selection {
         Selection { outputs, is_file: false }
     }
 
+    /// Internal. Makes a folder of files with these paths.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_outputs(outputs: Vec<Output>) -> Selection {
+        Selection { outputs, is_file: false }
+    }
+
     /// Internal. Returns false if a single file is selected.
     #[doc(hidden)]
     #[must_use]

@@ -44,6 +44,10 @@ impl Placeholders {
         self.wanted.iter().filter(is_word)
     }
 
+    pub(super) fn has(&self, name: &str) -> bool {
+        !name.is_empty() && self.texts.iter().any(|text| text.contains(&format!("{{{name}}}")))
+    }
+
     /// Returns true if the command reads whole rows.
     pub(super) fn has_line(&self) -> bool {
         self.texts.iter().any(|it| it.contains("{line}") || it.contains("REMUDA_LINE"))
@@ -56,13 +60,17 @@ impl Placeholders {
         names: &[String],
         notes: &mut Vec<String>,
     ) -> Result<Vec<(u32, String)>, Invalid> {
-        let is_used = |name: &str| {
-            !name.is_empty() && self.texts.iter().any(|it| it.contains(&format!("{{{name}}}")))
-        };
         let mut used: Vec<(u32, String)> = Vec::new();
         for (at, name) in (0..).zip(names) {
+            let lower = name.to_lowercase();
+            if RESERVED.contains(&lower.as_str()) && self.has(&lower) && !self.has(name) {
+                notes.push(format!(
+                    "{{{lower}}} has a meaning of its own; the column is {{{name}}}"
+                ));
+            }
             // Next to `{Name}`, a `{name}` belongs to the program, as in an f-string of Python.
-            let spellings: Vec<&String> = match is_used(name) {
+            let spellings: Vec<&String> = match self.has(name) && !RESERVED.contains(&name.as_str())
+            {
                 true => vec![name],
                 false => {
                     let inexact = self.wanted.iter().filter(|it| !names.contains(it));

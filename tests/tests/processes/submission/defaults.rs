@@ -128,7 +128,7 @@ fn another_get_runs_the_tasks_that_have_not_kept_its_files() {
 
 #[test]
 fn reuse_counts_a_given_number_of_threads_but_no_step_behind_a_cancelled_one() {
-    cluster("auto").prints(
+    Cluster::small().prints(
         r#"threads() { run --name threads --reuse=rows --cpus 2 "$@" -- printenv OMP_NUM_THREADS; }
         threads; threads --env OMP_NUM_THREADS=1
         printf '[[job]]\nname="a"\ncommand=["true"]\n[[job]]\nname="b"\ninput=["job:a"]\ncommand=["true"]\n' >jobs.toml

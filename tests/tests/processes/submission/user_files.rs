@@ -38,7 +38,7 @@ fn a_table_from_a_spreadsheet_fills_in_its_columns() {
     cluster.says("submit --table t -- echo {id}", 0, "line 4 of t has the command's columns");
     let by_input = "mkdir d; echo x >d/1; echo y >d/2; run --table t --input i=d/{id}";
     cluster.prints(&format!("{by_input} -- sh -c 'cat $REMUDA_INPUTS/i'"), "x\ny\n");
-    cluster.says(r"printf 'a,line\n1,2\n' >t; submit --table t -- true", 2, "line");
+    cluster.says(r"printf 'a,line\n1,2\n' >t; submit --table t -- echo {line}", 2, "line");
     cluster.says(r"printf 'a,b\n1,2,3\n' >t; submit --table t -- true", 2, "2");
 }
 

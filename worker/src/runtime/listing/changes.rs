@@ -28,13 +28,23 @@ impl Listing<'_> {
         if report == MirrorReport::default() {
             return Ok(());
         }
-        let path = folder.path().join(REPORT_OUTPUT);
+        self.add_report(REPORT_OUTPUT, &report.encode(), folder)
+    }
+
+    /// Adds an output that the worker makes.
+    pub(super) fn add_report(
+        &mut self,
+        name: &str,
+        content: &[u8],
+        folder: &TaskFolder,
+    ) -> io::Result<()> {
+        let path = folder.path().join(name);
         // An attempt that is cancelled during its upload is listed a second time.
         _ = fs::remove_file(&path);
-        File::create_new(path)?.write_all(&report.encode())?;
-        let kind = Kind::File(self.root(folder.path(), true)?, REPORT_OUTPUT.into());
+        File::create_new(path)?.write_all(content)?;
+        let kind = Kind::File(self.root(folder.path(), true)?, name.into());
         // The first output with a name keeps it.
-        self.listed.insert(0, Listed { name: REPORT_OUTPUT.into(), mode: 0o644, kind });
+        self.listed.insert(0, Listed { name: name.into(), mode: 0o644, kind });
         Ok(())
     }
 

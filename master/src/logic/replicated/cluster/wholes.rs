@@ -137,10 +137,14 @@ impl Cluster {
         if !inputs.is_empty() && self.is_whole_done(first) {
             inputs.clear();
         }
-        let changed = self.expiry.set_inputs(first, inputs);
+        let mut changed = self.expiry.inputs.set(first, inputs);
+        let released = self.jobs.get(&first).map(|job| job.options().releases).unwrap_or_default();
+        changed.extend(self.expiry.released.set(first, released));
         let changed = changed.into_iter().map(|input| self.first_of(input)).chain([first]);
         for whole in changed.collect::<Vec<_>>() {
-            let is_input = self.parts(whole).any(|(part, _)| self.expiry.is_input(part));
+            let is_input = self
+                .parts(whole)
+                .any(|(part, _)| self.expiry.inputs.sources_of(part).next().is_some());
             self.expiry.set(whole, self.expiry_standing(whole).filter(|_| !is_input));
         }
     }
@@ -171,7 +175,12 @@ impl Cluster {
         }
         // The name of a transfer must not keep its data for ever.
         let is_named = is_named && !job.options().is_transfer;
-        Some(Standing { owner: job.owner.clone(), is_named, since_us })
+        let is_of_owner =
+            |other| self.jobs.get(&other).is_some_and(|other| other.owner == job.owner);
+        // A failed job keeps its logs, and its done tasks for the next run.
+        let is_released =
+            self.expiry.released.sources_of(first).any(is_of_owner) && self.is_whole_done(first);
+        Some(Standing { owner: job.owner.clone(), is_named, is_released, since_us })
     }
 
     /// Returns true if the whole of job `id` was retried or reused after the leader had found it due.

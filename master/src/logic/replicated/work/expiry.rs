@@ -21,9 +21,39 @@ pub(crate) struct Expiry {
     due: OrdSet<Dated>,
     standings: OrdMap<JobId, Standing>,
     /// The jobs that a retry of each unsuccessful job would wait for or read.
-    inputs: OrdMap<JobId, Vec<JobId>>,
-    /// The same as pairs of an input and its reader.
-    readers: OrdSet<(JobId, JobId)>,
+    pub(crate) inputs: References,
+    /// The jobs with temporary outputs that each job releases.
+    pub(crate) released: References,
+}
+
+/// Says which jobs name which others.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct References {
+    by_source: OrdMap<JobId, Vec<JobId>>,
+    /// The same as pairs of a target and its source.
+    by_target: OrdSet<(JobId, JobId)>,
+}
+
+impl References {
+    /// Replaces the jobs that `source` names. Returns the old and the new ones.
+    pub(crate) fn set(&mut self, source: JobId, targets: Vec<JobId>) -> Vec<JobId> {
+        let mut changed = self.by_source.remove(&source).unwrap_or_default();
+        for target in &changed {
+            self.by_target.remove(&(*target, source));
+        }
+        self.by_target.extend(targets.iter().map(|target| (*target, source)));
+        changed.extend(&targets);
+        if !targets.is_empty() {
+            self.by_source.insert(source, targets);
+        }
+        changed
+    }
+
+    pub(crate) fn sources_of(&self, target: JobId) -> impl Iterator<Item = JobId> {
+        self.by_target
+            .range((target, JobId(0))..=(target, JobId(u128::MAX)))
+            .map(|(_, source)| *source)
+    }
 }
 
 /// The facts that decide when a job is due.
@@ -31,6 +61,8 @@ pub(crate) struct Expiry {
 pub(crate) struct Standing {
     pub(crate) owner: String,
     pub(crate) is_named: bool,
+    /// True for temporary outputs, which are due at once and count for no quota.
+    pub(crate) is_released: bool,
     /// The log time of its last end or reuse.
     pub(crate) since_us: u64,
 }
@@ -63,21 +95,11 @@ impl Expiry {
         }
     }
 
-    /// Replaces the jobs that `reader` keeps. Returns the old and the new ones.
-    pub(crate) fn set_inputs(&mut self, reader: JobId, inputs: Vec<JobId>) -> Vec<JobId> {
-        let mut changed = self.inputs.remove(&reader).unwrap_or_default();
-        changed.iter().for_each(|input| _ = self.readers.remove(&(*input, reader)));
-        self.readers.extend(inputs.iter().map(|input| (*input, reader)));
-        changed.extend(&inputs);
-        self.inputs.extend((!inputs.is_empty()).then_some((reader, inputs)));
-        changed
-    }
-
-    pub(crate) fn is_input(&self, id: JobId) -> bool {
-        self.readers.get_next(&(id, JobId(0))).is_some_and(|(input, _)| *input == id)
-    }
-
     fn add(&mut self, id: JobId, job: &Standing) {
+        if job.is_released {
+            self.due.insert((job.since_us, id));
+            return;
+        }
         let quota = self.quotas.entry(quota_of(job)).or_default();
         let ended = (job.since_us, id);
         quota.newest.insert(ended);
@@ -95,6 +117,10 @@ impl Expiry {
     }
 
     fn remove(&mut self, id: JobId, job: &Standing) {
+        if job.is_released {
+            self.due.remove(&(job.since_us, id));
+            return;
+        }
         let key = quota_of(job);
         let Some(quota) = self.quotas.get_mut(&key) else { return };
         let ended = (job.since_us, id);
@@ -120,7 +146,7 @@ impl Expiry {
     /// user removes it.
     pub(crate) fn due_us_of(&self, id: JobId) -> Option<u64> {
         let job = self.standings.get(&id)?;
-        let times = [YOUNGEST_US, RETENTION_US].map(|span| after((job.since_us, id), span));
+        let times = [0, YOUNGEST_US, RETENTION_US].map(|span| after((job.since_us, id), span));
         times.into_iter().find(|due| self.due.contains(due)).map(|(due_us, _)| due_us)
     }
 

@@ -290,3 +290,17 @@ fn a_task_that_saves_checkpoints_outlasts_any_number_of_workers_and_the_most_wor
         (vec![], JobState::Done)
     );
 }
+
+#[test]
+fn a_released_job_goes_only_when_all_its_readers_have_succeeded() {
+    for (exit_code, left) in [(0, vec![2, 3]), (1, vec![1, 2, 3])] {
+        let mut masters = Masters::new();
+        masters.submit(1, 1, |job, _| job.name = "temporary".into());
+        masters.after(2, 1, "reader");
+        masters.submit(3, 1, |_, options| options.releases = vec![JobId(1)]);
+        masters.end(1, 0..1, 0);
+        assert_eq!(masters.pass(1), [1, 2, 3]);
+        masters.end(2, 0..1, exit_code);
+        assert_eq!(masters.pass(1), left);
+    }
+}

@@ -6,7 +6,7 @@
 const SHELLS: [&str; 8] = ["$SHELL", "$BASH", "sh", "bash", "dash", "ash", "ksh", "zsh"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Quoting {
+pub enum Quoting {
     Bare,
     Single,
     Double,
@@ -18,32 +18,33 @@ pub(crate) enum Quoting {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Place {
+pub struct Place {
     /// One for each time that a shell reads the place, the last first.
-    pub(crate) layers: Vec<Quoting>,
+    pub layers: Vec<Quoting>,
     /// Another program that then reads it as code.
-    pub(crate) interpreter: Option<String>,
+    pub interpreter: Option<String>,
 }
 
 /// A program that takes a word as code.
-pub(crate) enum Reader {
+#[derive(Debug)]
+pub enum Reader {
     Shell,
     Other(String),
 }
 
 impl Place {
     /// Returns the place at the end of a shell's text.
-    pub(crate) fn after(text: &[u8]) -> Place {
+    pub fn after(text: &[u8]) -> Place {
         Scanner { rest: text }.commands(false).err().unwrap_or_default()
     }
 
-    pub(crate) fn is(&self, quoting: Quoting) -> bool {
+    pub fn is(&self, quoting: Quoting) -> bool {
         self.layers.first() == Some(&quoting)
     }
 
     /// Returns the text that gives these values, with blanks between them, or `None` if none is known.
     /// `must_part` keeps even a plain value from joining the syntax around it.
-    pub(crate) fn spell(&self, values: &[&[u8]], must_part: bool) -> Option<Vec<u8>> {
+    pub fn spell(&self, values: &[&[u8]], must_part: bool) -> Option<Vec<u8>> {
         let Some((last, earlier)) = self.layers.split_first() else {
             return Some(values.join(&b' '));
         };
@@ -82,14 +83,20 @@ impl Quoting {
     }
 }
 
+/// Returns true if even a plain value would join the text around it, as a variable's name or a descriptor.
+pub fn must_part(before: &[u8], after: &[u8]) -> bool {
+    before.iter().rfind(|byte| !is_of_name(**byte)) == Some(&b'$')
+        || after.first().is_some_and(|next| b"<>".contains(next))
+}
+
 /// Returns true if a value needs no quotes.
-pub(crate) fn is_plain(value: &[u8]) -> bool {
+pub fn is_plain(value: &[u8]) -> bool {
     !value.is_empty()
         && value.iter().all(|byte| byte.is_ascii_alphanumeric() || b"_-./:+@%".contains(byte))
 }
 
 /// Returns true if a text may give what it prints to a shell.
-pub(crate) fn pipes_into_shell(text: &[u8]) -> bool {
+pub fn pipes_into_shell(text: &[u8]) -> bool {
     String::from_utf8_lossy(text)
         .split('|')
         .skip(1)
@@ -97,7 +104,7 @@ pub(crate) fn pipes_into_shell(text: &[u8]) -> bool {
 }
 
 /// Returns true if a text may compute with a value.
-pub(crate) fn has_arithmetic(text: &[u8]) -> bool {
+pub fn has_arithmetic(text: &[u8]) -> bool {
     let text = String::from_utf8_lossy(text);
     ["((", "[[", "]=", "]}", "let ", "declare ", "local ", "typeset "]
         .iter()
@@ -105,7 +112,7 @@ pub(crate) fn has_arithmetic(text: &[u8]) -> bool {
 }
 
 /// Returns true for a value such as `a[$(command)]`. Bash runs that in arithmetic, in spite of any quotes.
-pub(crate) fn has_command_in_subscript(value: &[u8]) -> bool {
+pub fn has_command_in_subscript(value: &[u8]) -> bool {
     let value = String::from_utf8_lossy(value);
     value
         .split_once('[')
@@ -113,16 +120,16 @@ pub(crate) fn has_command_in_subscript(value: &[u8]) -> bool {
         .is_some_and(|(subscript, _)| subscript.contains(['$', '`']))
 }
 
-pub(crate) fn is_of_name(byte: u8) -> bool {
+pub fn is_of_name(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_'
 }
 
-pub(crate) fn ends_word(byte: u8) -> bool {
+pub fn ends_word(byte: u8) -> bool {
     b" \t\n;|&<>()".contains(&byte)
 }
 
 /// Returns the text of a command with these words.
-pub(crate) fn line_of(words: &[Vec<u8>]) -> Vec<u8> {
+pub fn line_of(words: &[Vec<u8>]) -> Vec<u8> {
     Place::of(Quoting::Bare)
         .spell(&Vec::from_iter(words.iter().map(Vec::as_slice)), false)
         .unwrap_or_default()
@@ -133,7 +140,7 @@ fn in_single_quotes(value: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the program that reads the word after these as code.
-pub(crate) fn reader_after(words: &[Vec<u8>]) -> Option<Reader> {
+pub fn reader_after(words: &[Vec<u8>]) -> Option<Reader> {
     let words = Vec::from_iter(words.iter().map(|word| String::from_utf8_lossy(word)));
     let mut reader = None;
     for (position, word) in words.iter().enumerate() {

@@ -1,0 +1,290 @@
+//! Writes the files that the steps of a run name with `get`.
+//!
+//! The project's own record says which files earlier fetches have written. Only those are replaced unasked.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Component, Path, PathBuf};
+
+use client::internal::{Code, StepResult};
+use client::{Client, Notes, content_id, local_id};
+use node::logic::range_set::RangeSet;
+use node::placeholders::{Values, fill, fill_pattern, names};
+use node::text::first_few;
+use proto::flow::{self, Outcome};
+use proto::ids::FileId;
+use proto::segment::Output;
+use proto::status::{OutputKind, TaskState};
+use serde::{Deserialize, Serialize};
+
+use super::graph::Graph;
+use super::history::{RunStep, RunTask, each_result, find_job};
+use super::run::FlowRun;
+use super::step::Get;
+use crate::error::{Error, Result};
+use crate::layout::{Stamp, stamp_of};
+use crate::local::home::with_home;
+
+/// A path that a fetch has written, or was about to.
+#[derive(Default, Serialize, Deserialize)]
+struct Written {
+    /// After a fetch that was killed, it may have any of these.
+    contents: Vec<FileId>,
+    /// Set if it had the only one of those in this state.
+    stamp: Option<Stamp>,
+}
+
+struct Fetch<'a> {
+    client: &'a Client,
+    folder: &'a Path,
+    /// By their paths from that folder.
+    wanted: BTreeMap<Vec<u8>, Output>,
+    record: BTreeMap<Vec<u8>, Written>,
+    /// Each keeps only one file from being fetched.
+    problems: Vec<String>,
+}
+
+/// Returns a path with a task's values, none of which may lead it elsewhere.
+fn path_of(get: &Get, values: &Values) -> Result<Vec<u8>> {
+    for value in names(&get.path).filter_map(|name| values.get(name)) {
+        if value.trim().is_empty() || !is_downward(value.as_ref()) {
+            return Err(Error::invalid(format!(
+                "{value:?} cannot be a part of the path {}",
+                get.path
+            )));
+        }
+    }
+    let pattern = with_home(get.path.as_bytes());
+    Ok(node::text::tidy_path(
+        fill(&pattern.to_string_lossy(), |name| values.get(name).cloned()).as_bytes(),
+    ))
+}
+
+fn is_downward(path: &OsStr) -> bool {
+    Path::new(path).components().all(|part| matches!(part, Component::Normal(_)))
+}
+
+fn shown(path: &[u8]) -> String {
+    String::from_utf8_lossy(path).into_owned()
+}
+
+fn clash(path: &[u8]) -> Error {
+    Error::invalid(format!("two outputs would both be fetched to {}", shown(path)))
+        .with_hint("add a column that tells them apart")
+}
+
+/// Finds the mistakes that show before the flow has run.
+pub(super) fn check_paths(graph: &Graph) -> Result<()> {
+    let mut taken = BTreeSet::new();
+    for step in &graph.steps {
+        for get in step
+            .gets
+            .iter()
+            .filter(|get| names(&get.path).all(|name| !step.late_columns.contains(name)))
+        {
+            for row in 0..step.table.rows.len() {
+                let values = names(&get.path)
+                    .filter_map(|name| Some((name.to_owned(), step.value(row, name)?)))
+                    .collect();
+                let path =
+                    path_of(get, &values).map_err(|error| step.spec.keys.locate("get", error))?;
+                // Of two branches, each row may take only one.
+                let branch = step.may_skip.then_some(&step.spec.name);
+                if !get.path.ends_with('/') && !taken.insert((branch, path.clone())) {
+                    return Err(step.spec.keys.locate("get", clash(&path)));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+impl FlowRun {
+    /// Fetches what the steps name with `get`, of all done tasks. Returns remarks for people.
+    ///
+    /// It replaces only files that it has written itself, unless `overwrites` is true. It fails if a newer run
+    /// has taken over.
+    pub fn fetch(&self, overwrites: bool) -> Result<Vec<String>> {
+        Ok(self.fetch_with_codes(overwrites)?.texts().to_vec())
+    }
+
+    /// Works like [`FlowRun::fetch`].
+    #[doc(hidden)]
+    pub fn fetch_with_codes(&self, overwrites: bool) -> Result<Notes> {
+        let _lock = self.project.lock("fetch")?;
+        self.check_is_last()?;
+        let place = self.project.state_file("fetched");
+        let record =
+            std::fs::read(&place).ok().and_then(|bytes| flow::decode(&bytes)).unwrap_or_default();
+        let client = &self.cluster.with_umask();
+        let mut fetch = Fetch {
+            client,
+            folder: &self.project.folder,
+            wanted: BTreeMap::new(),
+            record,
+            problems: Vec::new(),
+        };
+        for step in self.run.steps.iter().filter(|step| !step.gets.is_empty()) {
+            fetch.add_step(step)?;
+        }
+        let missing = fetch.missing(overwrites)?;
+        fetch.save(&place)?;
+        let written = fetch.write(&missing);
+        fetch.record.retain(|path, _| fetch.folder.join(OsStr::from_bytes(path)).exists());
+        fetch.save(&place)?;
+        written?;
+        if !fetch.problems.is_empty() {
+            return Err(Error::failed(format!("{} files are not fetched: {}", fetch.problems.len(), first_few(fetch.problems)))
+                .with_hint("mend the cause, and run again; `remuda get --file FILE --overwrite` also replaces your own files"));
+        }
+        let mut notes = Notes::default();
+        notes.push(
+            Code::Fetched,
+            (!missing.is_empty())
+                .then(|| format!("{} of {} files fetched", missing.len(), fetch.wanted.len())),
+        );
+        let stale = Vec::from_iter(
+            fetch
+                .record
+                .keys()
+                .filter(|path| !fetch.wanted.contains_key(*path))
+                .map(|path| shown(path)),
+        );
+        if !stale.is_empty() {
+            notes.push(
+                Code::StaleFiles,
+                [format!(
+                    "{} files are from an earlier fetch, and belong to no done task now: {}",
+                    stale.len(),
+                    first_few(stale)
+                )],
+            );
+        }
+        Ok(notes)
+    }
+}
+
+impl Fetch<'_> {
+    fn add_step(&mut self, step: &RunStep) -> Result<()> {
+        let client = self.client;
+        let tasks = step.read_tasks(client)?;
+        for job in &step.jobs {
+            let Some(whole) = find_job(client, *job)? else { continue };
+            let done =
+                RangeSet::from_iter(client.tasks_in(&whole, &|run| run.state == TaskState::Done)?);
+            let mut unread = BTreeMap::from_iter(tasks.iter().filter_map(|task| {
+                let address = task
+                    .address
+                    .filter(|address| address.job == *job && done.contains(address.task))?;
+                Some((address.task, task))
+            }));
+            each_result(client, &whole, |number, result| match unread.remove(&number) {
+                Some(task) => self.add_task(step, task, &result),
+                None => Ok(()),
+            })?;
+            for task in unread.into_values() {
+                self.add_task(step, task, &StepResult::default())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_task(&mut self, step: &RunStep, task: &RunTask, result: &StepResult) -> Result<()> {
+        if result.report.outcome != Outcome::Ran {
+            return Ok(());
+        }
+        let mut values = result.report.values.clone();
+        values.extend(task.values.clone());
+        for get in &step.gets {
+            let pattern = fill_pattern(&get.pattern, &values);
+            let path = path_of(get, &values)?;
+            let is_folder = get.path.ends_with('/');
+            let mut matches = result.matches(&pattern);
+            matches.retain(|found| !found.outputs.is_empty());
+            if matches.is_empty() && !get.is_optional || matches.len() > 1 && !is_folder {
+                self.problems.push(format!(
+                    "{} has {} outputs {pattern:?} for {}",
+                    step.name,
+                    matches.len(),
+                    shown(&path)
+                ));
+                continue;
+            }
+            for found in matches {
+                let name = if is_folder { found.file_name() } else { b"" };
+                let start = if path.is_empty() { b"." } else { &path[..] };
+                for output in found.moved_to(&[start, name].join(&b'/')) {
+                    let path = node::text::tidy_path(&output.name);
+                    let leads_out = output.name[start.len()..]
+                        .split(|byte| *byte == b'/')
+                        .any(|part| part == b"..");
+                    if output.is_cut || output.kind == OutputKind::Link || leads_out {
+                        self.problems.push(format!(
+                            "{} lacks its middle, or is a link whose target was not kept",
+                            shown(&path)
+                        ));
+                    } else if output.kind == OutputKind::File
+                        && self.wanted.insert(path.clone(), output).is_some()
+                    {
+                        return Err(clash(&path));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the paths that lack their content and may get it, and adds that content to the record.
+    fn missing(&mut self, overwrites: bool) -> Result<Vec<Vec<u8>>> {
+        let mut missing = Vec::new();
+        for (key, output) in &self.wanted {
+            let path = self.folder.join(OsStr::from_bytes(key));
+            let wanted = content_id(output)?;
+            let written = self.record.entry(key.clone()).or_default();
+            if let Ok(found) = path.symlink_metadata() {
+                let content = match written.stamp {
+                    _ if !found.is_file() => None,
+                    Some(stamp) if stamp == stamp_of(&found) => written.contents.first().copied(),
+                    _ => Some(local_id(&path)?),
+                };
+                if content == Some(wanted) {
+                    *written = Written { contents: vec![wanted], stamp: Some(stamp_of(&found)) };
+                    continue;
+                }
+                let is_fetched = content.is_some_and(|content| written.contents.contains(&content));
+                if found.is_dir() || !is_fetched && !overwrites {
+                    self.problems.push(format!("{} exists with other content", shown(key)));
+                    continue;
+                }
+            }
+            written.contents.push(wanted);
+            written.stamp = None;
+            missing.push(key.clone());
+        }
+        Ok(missing)
+    }
+
+    fn write(&mut self, missing: &[Vec<u8>]) -> Result<()> {
+        let mut folders = BTreeSet::<PathBuf>::new();
+        for key in missing {
+            let path = self.folder.join(OsStr::from_bytes(key));
+            let folder = path.with_file_name("");
+            if folders.insert(folder.clone()) {
+                std::fs::create_dir_all(&folder)
+                    .map_err(|error| Error::cannot(format!("make {}", folder.display()), &error))?;
+                _ = client::remove_leftovers(&folder);
+            }
+            let output = &self.wanted[key];
+            self.client.get_output(output, &path, &mut |_| {})?;
+            let stamp = path.symlink_metadata().ok().map(|found| stamp_of(&found));
+            self.record.insert(key.clone(), Written { contents: vec![content_id(output)?], stamp });
+        }
+        Ok(())
+    }
+
+    fn save(&self, place: &Path) -> Result<()> {
+        node::keys::write_private(place, &flow::encode(&self.record))
+            .map_err(|error| Error::cannot(format!("write {}", place.display()), &error))
+    }
+}

@@ -1,0 +1,120 @@
+//! Finds and stores the files that a flow's inputs name. Each is read once, however many steps name it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use client::internal::Code;
+use client::{Client, RowFile};
+use proto::flow::{StoredFile, index_paths};
+use proto::name::Pointer;
+
+use crate::blocking::Cluster;
+use crate::error::{Error, Result};
+use crate::remote::{Location, Transfers, Watcher};
+use crate::requests::source::Source;
+use crate::requests::transfer::Transferred;
+use crate::submission::{Cell, check_local, existing, stored, stored_cell};
+
+/// The files by the texts that name them. Each list has a file, and then its indexes.
+#[derive(Debug, Default)]
+pub(super) struct NamedFiles {
+    cells: BTreeMap<String, Vec<Cell>>,
+    /// The names in each folder. Asking for each possible index is slow on a network.
+    listings: BTreeMap<PathBuf, BTreeSet<OsString>>,
+}
+
+pub(super) type StoredFiles = BTreeMap<String, Vec<StoredFile>>;
+
+impl NamedFiles {
+    pub(super) fn add(&mut self, folder: &Path, text: &str, is_optional: bool) -> Result<()> {
+        if self.cells.contains_key(text) {
+            return Ok(());
+        }
+        let of_url = text.strip_prefix("file://").map(str::as_bytes);
+        let cells = if of_url.is_none() && node::text::is_url(text.as_bytes()) {
+            vec![Cell::Url(Location::parse(text.trim())?.into())]
+        } else if text.starts_with("job:") {
+            return Err(Error::invalid("a cell cannot name the outputs of a job"));
+        } else if of_url.is_none() && Source::has_prefix(text.as_ref()) {
+            vec![Cell::Stored(Source::parse(text)?.into())]
+        } else {
+            let path = existing(folder, text.as_bytes(), of_url);
+            if is_optional
+                && path
+                    .symlink_metadata()
+                    .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+            {
+                return Ok(());
+            }
+            check_local(&path, "a relative path starts at the folder of the flow")?;
+            let indexes = self.indexes_of(&path);
+            [path].into_iter().chain(indexes).map(Cell::Local).collect()
+        };
+        self.cells.insert(text.to_owned(), cells);
+        Ok(())
+    }
+
+    fn indexes_of(&mut self, path: &Path) -> Vec<PathBuf> {
+        let folder = Path::new(".").join(path.with_file_name(""));
+        let listing = self.listings.entry(folder).or_insert_with_key(|folder| {
+            folder
+                .read_dir()
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| entry.file_name())
+                .collect()
+        });
+        let names = index_paths(path.file_name().unwrap_or_default().as_bytes());
+        let present =
+            names.iter().map(|name| OsStr::from_bytes(name)).filter(|name| listing.contains(*name));
+        present.map(|name| path.with_file_name(name)).filter(|index| index.is_file()).collect()
+    }
+
+    /// Workers import the URLs, also for a `client` that stores nothing itself.
+    pub(super) fn store(
+        &self,
+        cluster: &Cluster,
+        client: &Client,
+        watcher: &mut dyn Watcher,
+    ) -> Result<StoredFiles> {
+        let cells = || self.cells.values().flatten();
+        let urls = Vec::from_iter(
+            cells().filter_map(|cell| if let Cell::Url(url) = cell { Some(&**url) } else { None }),
+        );
+        let importer = if client.stores() { client } else { cluster.client() };
+        let imported = Transfers::new(cluster, importer, 0, watcher)
+            .import_each(&urls, &|position| urls[position].to_string())?;
+        let mut imported = imported.into_iter();
+        let mut folders = BTreeMap::new();
+        let mut files = Vec::new();
+        for cell in cells() {
+            files.extend(match cell {
+                Cell::Empty => None,
+                Cell::Local(path) => Some(RowFile::Local(path.clone())),
+                Cell::Url(url) => {
+                    let name = url.file_name().unwrap_or("download".into()).replace('/', "-");
+                    imported.next().map(|node| stored(name.into(), 0o644, node))
+                }
+                Cell::Stored(source) => Some(stored_cell(cluster, source, &mut folders)?),
+            });
+        }
+        let (all, notes) =
+            client.put_each(files, &mut |so_far| watcher.stored(Transferred::of_folder(so_far)))?;
+        notes.iter().take(10).for_each(|text| watcher.note(Code::Upload, text));
+        for (_, file) in cells().zip(&all).filter(|(cell, _)| matches!(cell, Cell::Stored(_))) {
+            // Its name may be removed before a job has it.
+            client.keep(
+                &Pointer { is_tree: file.is_tree, file: file.file, length: file.length }.into(),
+            )?;
+        }
+        let mut all = all.into_iter();
+        Ok(self
+            .cells
+            .iter()
+            .map(|(text, cells)| (text.clone(), all.by_ref().take(cells.len()).collect()))
+            .collect())
+    }
+}

@@ -1,0 +1,538 @@
+//! Gives each step its rows, and finds the steps and columns that it names. This needs no cluster.
+
+use std::collections::BTreeSet;
+use std::path::{Component, Path};
+use std::sync::Arc;
+
+use client::Notes;
+use node::placeholders::{names, slots};
+use proto::flow::{INPUTS_FOLDER, InputKind, InputRule};
+
+use super::file::FlowSpec;
+use super::rows;
+use super::spec::{StepSpec, tidy};
+use super::step::{Get, InputSource, Step, StepInput, StepSource, may_overlap};
+use super::table::{Column, Condition, Join, Role, Table, Wanted};
+use crate::error::{Error, Result};
+use crate::file_rows::FILE_INPUT;
+use crate::local::home::with_home;
+
+/// The default of `up-to`.
+const PIECES: u32 = 1_000;
+
+/// The name of the input through which a step learns which rows its parent has skipped. No user's has a blank.
+pub(super) const ROWS_INPUT: &str = "the rows";
+
+const SCRIPT_ENDINGS: [&str; 10] = ["sh", "bash", "py", "R", "r", "pl", "rb", "jl", "awk", "js"];
+
+#[derive(Debug)]
+pub(super) struct Graph {
+    /// Its steps are moved to `steps`.
+    pub(super) flow: FlowSpec,
+    pub(super) steps: Vec<Step>,
+    pub(super) notes: Notes,
+}
+
+/// `STEP[COLUMNS]/PATTERN`.
+struct Reference<'a> {
+    step: &'a str,
+    columns: Option<&'a str>,
+    pattern: String,
+}
+
+impl Reference<'_> {
+    fn parse(text: &str) -> Result<Reference<'_>> {
+        let (step, mut rest) = text.split_at(text.find(['[', '/']).unwrap_or(text.len()));
+        let mut columns = None;
+        if let Some(opened) = rest.strip_prefix('[') {
+            let (inside, after) = opened
+                .split_once(']')
+                .ok_or_else(|| Error::invalid(format!("job:{text} lacks a ]")))?;
+            columns = Some(inside);
+            rest = after;
+        }
+        Ok(Reference { step, columns, pattern: tidy(rest.trim_start_matches('/')) })
+    }
+}
+
+impl Graph {
+    pub(super) fn of(mut flow: FlowSpec) -> Result<Graph> {
+        let specs = std::mem::take(&mut flow.steps);
+        let mut graph = Graph { flow, steps: Vec::new(), notes: Notes::default() };
+        for spec in specs {
+            let mut step = graph.with_rows(spec)?;
+            graph.add_inputs(&mut step)?;
+            if step.spec.is_on {
+                graph.add_included(&mut step)?;
+                graph.check_placeholders(&step)?;
+                for text in step.spec.keys.list("get")? {
+                    step.gets.push(
+                        read_get(&step, &text)
+                            .map_err(|error| step.spec.keys.locate("get", error))?,
+                    );
+                }
+            }
+            let skips_itself =
+                step.spec.is_on && (step.spec.skips_failures || !step.spec.skip_codes.is_empty());
+            let inherits = step
+                .step_sources()
+                .any(|source| source.may_lack || graph.steps[source.step].may_skip);
+            step.may_skip = skips_itself || inherits || !step.late_columns.is_empty();
+            graph.steps.push(step);
+        }
+        Ok(graph)
+    }
+
+    fn find(&self, name: &str) -> Result<usize> {
+        self.steps.iter().position(|step| step.spec.name == name).ok_or_else(|| {
+            let known = Vec::from_iter(self.steps.iter().map(|step| &step.spec.name));
+            Error::invalid(format!("no step above has the name {name:?}")).with_hint(format!(
+                "they are {known:?}; for a job outside the flow, run `remuda put job:JOB NAME`, and write name:NAME"
+            ))
+        })
+    }
+
+    fn with_rows(&mut self, spec: StepSpec) -> Result<Step> {
+        let mut used = BTreeSet::from_iter(
+            spec.all_outputs().flat_map(|pattern| names(pattern)).map(String::from),
+        );
+        for position in 1..spec.words.len() {
+            used.extend(slots(&spec.words, position).iter().map(|slot| slot.name.to_owned()));
+        }
+        let table = Arc::new(Table::single());
+        let mut step = Step {
+            spec,
+            base: table.clone(),
+            table,
+            parent: None,
+            groups: None,
+            late_columns: BTreeSet::new(),
+            inputs: Vec::new(),
+            used,
+            gets: Vec::new(),
+            may_skip: false,
+        };
+        let sources = Vec::from_iter(
+            ["table", "each-line", "each-file", "rows"]
+                .into_iter()
+                .filter(|key| step.spec.keys.has(key)),
+        );
+        if let [one, other, ..] = sources[..] {
+            return Err(step
+                .spec
+                .keys
+                .wrong(other, format!("{one} and {other} both give the rows")));
+        }
+        let key = sources.first().copied().unwrap_or("after-each");
+        let texts = step.spec.keys.list(key)?;
+        if texts.len() != 1 && key != "after-each" && (texts.is_empty() || key != "each-file") {
+            return Err(step.spec.keys.wrong(key, format!("{key} takes one text")));
+        }
+        if !texts.is_empty() {
+            self.set_base(&mut step, key, &texts)
+                .map_err(|error| step.spec.keys.locate(key, error))?;
+        }
+        step.table = step.base.clone();
+        let keys = &step.spec.keys;
+        if keys.has("group-by") {
+            let (table, groups) = step
+                .base
+                .grouped(&keys.list("group-by")?)
+                .map_err(|error| keys.locate("group-by", error))?;
+            step.table = table.into();
+            step.groups = Some(groups);
+            step.late_columns.clear();
+        }
+        for text in keys.list("param")? {
+            step.table = rows::with_parameter(&step.table, &text)
+                .map_err(|error| keys.locate("param", error))?
+                .into();
+        }
+        Ok(step)
+    }
+
+    fn set_base(&mut self, step: &mut Step, key: &str, texts: &[String]) -> Result<()> {
+        let path = self.flow.folder.join(with_home(texts[0].as_bytes()));
+        let of_job = texts[0].strip_prefix("job:");
+        step.base = match (key, of_job) {
+            ("table", None) => {
+                rows::of_sheet(&path, &sheet_columns(step)?, &mut self.notes)?.into()
+            }
+            ("each-line", None) => rows::of_lines(&path, &mut self.notes)?.into(),
+            ("each-file", None) => rows::of_files(&self.flow.folder, texts)?.into(),
+            ("table" | "each-line", Some(_)) => {
+                return Err(Error::invalid(format!("{key} takes a local file")).with_hint(
+                    "let that step write a file for each row, and take those with each-file",
+                ));
+            }
+            ("each-file", Some(text)) => {
+                let reference = Reference::parse(text)?;
+                if texts.len() > 1
+                    || reference.columns.is_some()
+                    || reference.pattern.is_empty()
+                    || step.spec.keys.has("group-by")
+                {
+                    return Err(Error::invalid(
+                        "each-file takes one job:STEP/PATTERN, without brackets or group-by",
+                    ));
+                }
+                let parent = self.adopt(step, reference.step)?;
+                let new = names(&reference.pattern)
+                    .filter(|name| !parent.has_column(name))
+                    .chain(["stem", "name"]);
+                step.late_columns.extend(new.map(String::from));
+                let column = Column {
+                    name: format!("piece of {}", step.spec.name),
+                    origin: String::new(),
+                    role: Role::Piece,
+                };
+                let numbers = (0..step.spec.keys.count("up-to")?.unwrap_or(PIECES))
+                    .map(|number| number.to_string().into());
+                parent
+                    .table
+                    .times(column, numbers)
+                    .map_err(|error| error.with_hint("lower up-to"))?
+                    .into()
+            }
+            _ => self.adopt(step, of_job.unwrap_or(&texts[0]))?.table.clone(),
+        };
+        Ok(())
+    }
+
+    fn adopt(&self, step: &mut Step, parent: &str) -> Result<&Step> {
+        let position = self.find(parent)?;
+        step.parent = Some(position);
+        step.late_columns.clone_from(&self.steps[position].late_columns);
+        Ok(&self.steps[position])
+    }
+
+    fn add_inputs(&self, step: &mut Step) -> Result<()> {
+        let keys = &step.spec.keys;
+        let mut inputs = Vec::new();
+        let mut add = |key, name: &str, text: &str, kind| {
+            if inputs.iter().any(|other: &StepInput| other.rule.name == name) {
+                return Err(keys.wrong(key, format!("two inputs have the name {name:?}")));
+            }
+            inputs.push(
+                self.input(step, key, name, text, kind).map_err(|error| keys.locate(key, error))?,
+            );
+            Ok(())
+        };
+        match (keys.list("each-file")?.first(), step.parent.map(|parent| &self.steps[parent])) {
+            (Some(text), Some(_)) => add(
+                "each-file",
+                FILE_INPUT,
+                text,
+                Some(InputKind::Piece { most: keys.count("up-to")?.unwrap_or(PIECES) }),
+            )?,
+            (Some(_), None) => add("each-file", FILE_INPUT, "{path}", None)?,
+            (None, Some(parent)) if parent.may_skip => add(
+                "rows",
+                ROWS_INPUT,
+                &format!("job:{}", parent.spec.name),
+                Some(InputKind::Gate),
+            )?,
+            (None, _) => {}
+        }
+        for (key, brackets) in [("after-each", ""), ("after", "[]")] {
+            for (number, name) in keys.list(key)?.iter().enumerate() {
+                add(
+                    key,
+                    &format!("{key} {number}"),
+                    &format!("job:{name}{brackets}"),
+                    Some(InputKind::Gate),
+                )?;
+            }
+        }
+        for key in ["input", "optional-input"] {
+            let mut texts = keys.list(key)?;
+            // Their order must not count for reuse.
+            texts.sort();
+            for text in &texts {
+                let (name, value) = split_input(text);
+                add(key, name, value, None)?;
+            }
+        }
+        step.inputs = inputs;
+        Ok(())
+    }
+
+    fn input(
+        &self,
+        step: &Step,
+        key: &'static str,
+        name: &str,
+        text: &str,
+        kind: Option<InputKind>,
+    ) -> Result<StepInput> {
+        let is_written_as = |form: &str| step.used.contains(&format!("{form}:{name}"));
+        let gathers = step.groups.is_some() || step.table.columns.is_empty();
+        let mut may_have_many = step.groups.is_some() && names(text).next().is_some();
+        let source = match text.strip_prefix("job:") {
+            Some(text) => {
+                let reference = Reference::parse(text)?;
+                let source = self.step_source(step, &reference, kind)?;
+                let has_rows = !self.steps[source.step].table.columns.is_empty();
+                may_have_many = gathers && has_rows
+                    || reference.columns.is_some()
+                    || reference.pattern.contains(['*', '?']);
+                InputSource::Step(source)
+            }
+            None => {
+                for name in names(text).filter(|name| step.base.position(name).is_none()) {
+                    step.table.require(name)?;
+                }
+                if let Some(name) = names(text).find(|name| step.late_columns.contains(*name)) {
+                    return Err(Error::invalid(format!(
+                        "{{{name}}} is known only at run time, so it cannot name an upload"
+                    )));
+                }
+                InputSource::File(text.to_owned())
+            }
+        };
+        // The data must not decide this, or a further row would move the files of the others.
+        let is_list = is_written_as("inputs") || may_have_many && !is_written_as("input");
+        let kind = kind.unwrap_or(if is_list { InputKind::List } else { InputKind::Single });
+        Ok(StepInput {
+            rule: InputRule { name: name.to_owned(), kind, is_optional: key == "optional-input" },
+            key,
+            source,
+        })
+    }
+
+    fn step_source(
+        &self,
+        step: &Step,
+        reference: &Reference<'_>,
+        kind: Option<InputKind>,
+    ) -> Result<StepSource> {
+        let position = self.find(reference.step)?;
+        let other = &self.steps[position];
+        let conditions = match reference.columns {
+            Some(text) => {
+                let texts = text.split(',').map(str::trim).filter(|text| !text.is_empty());
+                texts
+                    .map(|text| condition(text, &step.table, &other.table))
+                    .collect::<Result<_>>()?
+            }
+            None => step.table.shared_with(&other.table),
+        };
+        // Equal parameters alone do not say how two sheets belong together.
+        let of_sheet = |table: &Table, column: usize| !table.columns[column].origin.is_empty();
+        let has_sheet =
+            |table: &Table| table.positions(Role::Key).any(|column| of_sheet(table, column));
+        let is_related =
+            conditions.iter().any(|condition| of_sheet(&other.table, condition.column));
+        if reference.columns.is_none()
+            && !is_related
+            && has_sheet(&step.table)
+            && has_sheet(&other.table)
+        {
+            let name = reference.step;
+            return Err(Error::invalid(format!("the rows of {name} have another origin than those of this step"))
+                .with_hint(format!("say which belong together: job:{name}[COLUMN], job:{name}[COLUMN={{OWN}}], or job:{name}[] for all")));
+        }
+        if kind.is_none() {
+            for name in names(&reference.pattern).filter(|name| !other.has_column(name)) {
+                step.table.require(name)?;
+            }
+        }
+        let pattern = Some(reference.pattern.clone()).filter(|_| kind != Some(InputKind::Gate));
+        let may_lack =
+            pattern.as_ref().is_some_and(|pattern| !pattern.is_empty() && other.may_lack(pattern));
+        Ok(StepSource {
+            step: position,
+            join: Join::new(&other.table, conditions),
+            pattern,
+            may_lack,
+        })
+    }
+
+    /// Adds the files of `include`, and the project's scripts that the command names.
+    fn add_included(&self, step: &mut Step) -> Result<()> {
+        let is_inside = |path: &str| {
+            let is_own = Path::new(path).starts_with(INPUTS_FOLDER)
+                || Path::new(path).starts_with("outputs");
+            !path.is_empty()
+                && !is_own
+                && Path::new(path).components().all(|part| matches!(part, Component::Normal(_)))
+        };
+        let mut paths =
+            BTreeSet::from_iter(step.spec.keys.list("include")?.iter().map(|path| tidy(path)));
+        if let Some(path) = paths.iter().find(|path| !is_inside(path) || path.contains('{')) {
+            return Err(step
+                .spec
+                .keys
+                .wrong("include", format!("{path:?} cannot keep its path in a task's folder"))
+                .with_hint("make it an input"));
+        }
+        let words = step.spec.words[1..]
+            .iter()
+            .flat_map(|word| word.split(|letter| " \t\n;&|()<>'\"=`".contains(letter)));
+        for word in words {
+            let path = tidy(word);
+            let ending = path.rsplit_once('.').map_or("", |(_, ending)| ending);
+            let local = self.flow.folder.join(&path);
+            let is_script =
+                SCRIPT_ENDINGS.contains(&ending) || word.contains('/') && is_executable(&local);
+            let is_output = step.spec.all_outputs().any(|output| *output == path);
+            if is_script && is_inside(&path) && !is_output && local.is_file() {
+                paths.insert(path);
+            }
+        }
+        for path in paths.iter().filter(|path| {
+            paths.iter().all(|other| other == *path || !Path::new(path).starts_with(other))
+        }) {
+            let rule =
+                InputRule { name: path.clone(), kind: InputKind::Included, is_optional: false };
+            step.inputs.push(StepInput {
+                rule,
+                key: "include",
+                source: InputSource::File(path.clone()),
+            });
+        }
+        Ok(())
+    }
+
+    fn check_placeholders(&self, step: &Step) -> Result<()> {
+        let spec = &step.spec;
+        let check = |name: &str| {
+            match name.split_once(':') {
+            _ if step.has_column(name) || self.flow.variables.contains_key(name) => Ok(()),
+            Some(("var", _)) => Err(Error::invalid(format!("{{{name}}} is not among the [vars]"))),
+            Some((form, input)) => match step.inputs.iter().find(|own| own.rule.name == input) {
+                Some(own) if (own.rule.kind == InputKind::List) == (form == "inputs") => Ok(()),
+                Some(_) => Err(Error::invalid(format!("write either {{input:{input}}} or {{inputs:{input}}}"))),
+                None => Err(Error::invalid(format!("{{{name}}} names no input of the step"))),
+            },
+            None => step.table.require(name).map(drop).map_err(|error| {
+                error.with_hint("an input is {input:NAME}, a variable {var:NAME}, and the shell's own brace \\{")
+            }),
+        }
+        };
+        for position in 1..spec.words.len() {
+            for slot in slots(&spec.words, position).iter().filter(|slot| slot.is_surely_meant()) {
+                check(slot.name).map_err(|error| spec.keys.locate(spec.command_key(), error))?;
+            }
+        }
+        for name in spec.all_outputs().flat_map(|pattern| names(pattern)) {
+            check(name).map_err(|error| spec.keys.locate("output", error))?;
+        }
+        for (key, texts) in
+            [("env", &spec.keys.list("env")?[..]), (spec.command_key(), &spec.words[..1])]
+        {
+            if let Some(name) =
+                texts.iter().flat_map(|text| names(text)).find(|name| check(name).is_ok())
+            {
+                return Err(spec
+                    .keys
+                    .wrong(key, format!("{{{name}}} is not filled there"))
+                    .with_hint("put it into shell"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_executable(path: &Path) -> bool {
+    path.metadata().is_ok_and(|found| std::os::unix::fs::MetadataExt::mode(&found) & 0o111 != 0)
+}
+
+/// Without `NAME=`, an input has the last part of its path as its name.
+fn split_input(text: &str) -> (&str, &str) {
+    let is_name = |name: &str| {
+        name.starts_with(char::is_alphanumeric) && !name.contains([':', '/', '{', ' '])
+    };
+    let named = text.split_once('=').filter(|(name, _)| is_name(name));
+    let last = || {
+        text.rsplit(['/', ':']).find(|part| !matches!(*part, "" | "." | "..")).unwrap_or(FILE_INPUT)
+    };
+    named.unwrap_or_else(|| (last().trim_matches(['{', '}']), text))
+}
+
+/// Returns the names that a step's own sheet must have.
+fn sheet_columns(step: &Step) -> Result<BTreeSet<String>> {
+    let StepSpec { keys, words, .. } = &step.spec;
+    let mut wanted = BTreeSet::from_iter(keys.list("group-by")?);
+    for position in 1..words.len() {
+        wanted.extend(
+            slots(words, position)
+                .iter()
+                .filter(|slot| slot.is_surely_meant())
+                .map(|slot| slot.name.to_owned()),
+        );
+    }
+    for text in keys.list("input")?.iter().chain(&keys.list("get")?) {
+        // The pattern of a `job:` input may have the columns of the other step.
+        let own =
+            if text.contains("job:") { text.split('/').next().unwrap_or_default() } else { text };
+        wanted.extend(names(own).map(String::from));
+    }
+    let parameters = keys.list("param")?;
+    wanted.retain(|name| {
+        !name.contains(':') && !parameters.iter().any(|text| text.starts_with(&format!("{name}=")))
+    });
+    Ok(wanted)
+}
+
+/// Reads `COLUMN` or `COLUMN=TEXT`.
+fn condition(text: &str, own: &Table, other: &Table) -> Result<Condition> {
+    let (name, wanted) = text
+        .split_once('=')
+        .map_or((text, None), |(name, wanted)| (name.trim(), Some(wanted.trim())));
+    let wanted = match wanted.filter(|wanted| *wanted != format!("{{{name}}}")) {
+        Some(wanted) => {
+            names(wanted).try_for_each(|name| own.require(name).map(drop))?;
+            Wanted::Text(wanted.to_owned())
+        }
+        None => Wanted::Same(own.require(name)?),
+    };
+    Ok(Condition { column: other.require(name)?, wanted })
+}
+
+fn read_get(step: &Step, text: &str) -> Result<Get> {
+    if step.spec.is_temporary {
+        return Err(Error::invalid(
+            "the outputs of a temporary step are dropped, so it has no get",
+        ));
+    }
+    for name in names(text).filter(|name| !step.has_column(name)) {
+        step.table.require(name)?;
+    }
+    let is_path = ["/", "./", "../"].iter().any(|start| text.starts_with(start));
+    let file_name = text.rsplit('/').next().unwrap_or_default();
+    let ending = file_name.rsplit('}').next().unwrap_or_default();
+    let only = |fits: &dyn Fn(&str) -> bool| match Vec::from_iter(
+        step.spec.all_outputs().filter(|output| fits(output)),
+    )[..]
+    {
+        [output] => Some(output.as_str()),
+        _ => None,
+    };
+    let (pattern, path) = match text.split_once('=').filter(|_| !is_path) {
+        Some(both) => both,
+        None if file_name.is_empty() => ("", text),
+        None => {
+            let output = only(&|output| output == text || output == file_name)
+                .or_else(|| only(&|output| output.ends_with(ending)))
+                .or_else(|| only(&|output| may_overlap(output, file_name)).map(|_| file_name))
+                .or_else(|| only(&|_| true));
+            (
+                output.ok_or_else(|| {
+                    Error::invalid(format!("it is not plain which output belongs at {text}"))
+                        .with_hint("write OUTPUT=PATH, or stdout=PATH")
+                })?,
+                text,
+            )
+        }
+    };
+    if path.is_empty() || node::text::is_url(path.as_bytes()) {
+        return Err(Error::invalid(format!("{text:?} has no local path")));
+    }
+    let is_optional = if pattern.is_empty() {
+        !step.spec.optional_outputs.is_empty()
+    } else {
+        step.may_lack(pattern)
+    };
+    Ok(Get { pattern: tidy(pattern), path: path.to_owned(), is_optional })
+}

@@ -1,0 +1,229 @@
+//! The last runs of a flow, as a stored tree under one name. Since format 5.
+//!
+//! A run is written here before its jobs are submitted, so a client that dies leaves no job unknown.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::internal::StepResult;
+use client::logic::jobs::Change;
+use client::{Client, Lineage};
+use node::logic::ranges::{gaps, joined};
+use node::placeholders::Values;
+use proto::flow::{self, TaskAddress};
+use proto::ids::{FileId, JobId};
+use proto::status::ErrorCode;
+use proto::tree::{Entry, Folder, Node};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::step::Get;
+use crate::error::{Error, ErrorKind, Result};
+
+/// The name of the [`History`] in the tree. Another encoding gets another name.
+const INDEX: &[u8] = b"runs-1";
+
+/// The most runs that are kept although they have not got through, beyond `keep-runs`.
+const BROKEN_RUNS: usize = 20;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct History {
+    pub(super) flow: String,
+    /// The machine and folder of the last submission, for people.
+    pub(super) place: String,
+    /// The newest first.
+    pub(super) runs: Vec<Run>,
+    /// All jobs that may still exist, also those of runs that are no longer kept.
+    pub(super) jobs: BTreeMap<JobId, KnownJob>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct KnownJob {
+    /// A hash of its resources and limits.
+    pub(super) limits: u128,
+    pub(super) is_temporary: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Run {
+    pub(super) number: u64,
+    pub(super) steps: Vec<RunStep>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct RunStep {
+    pub(super) name: String,
+    /// Those with its tasks. All but one are of earlier runs, whose unfinished tasks it has kept.
+    pub(super) jobs: Vec<JobId>,
+    pub(super) is_temporary: bool,
+    pub(super) may_skip: bool,
+    pub(super) has_pieces: bool,
+    pub(super) gets: Vec<Get>,
+    /// The file of its [`RunTask`]s.
+    pub(super) tasks: FileId,
+    pub(super) tasks_length: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct RunTask {
+    pub(super) key: u128,
+    pub(super) token: u128,
+    /// `None` if its temporary outputs were not needed.
+    pub(super) address: Option<TaskAddress>,
+    pub(super) title: String,
+    /// The columns that `get` uses.
+    pub(super) values: Values,
+}
+
+fn read<T: DeserializeOwned>(client: &Client, file: FileId) -> Result<T> {
+    flow::decode(&client.get_bytes(file)?).ok_or_else(unreadable)
+}
+
+fn unreadable() -> Error {
+    Error::failed("the record of the flow's runs has an unknown format")
+}
+
+pub(super) fn file_entry(name: &[u8], file: FileId, length: u64) -> Entry {
+    Entry { name: name.to_vec(), mode: 0o644, modified: None, node: Node::File { file, length } }
+}
+
+/// Returns `None` for a job that was forgotten, or never submitted.
+pub(super) fn find_job(client: &Client, job: JobId) -> Result<Option<Lineage>> {
+    match client.whole(job) {
+        Err(error) if error.is_of_missing_job() => Ok(None),
+        found => Ok(Some(found?)),
+    }
+}
+
+/// Visits the tasks of a job that have stored anything.
+pub(super) fn each_result(
+    client: &Client,
+    job: &Lineage,
+    mut visit: impl FnMut(u64, StepResult) -> Result<()>,
+) -> Result<()> {
+    let mut outputs = client.outputs_in(job, Lineage::ALL);
+    while let Some(task) = outputs.next_task()? {
+        visit(task.task_index, StepResult::of(client, task.outputs)?)?;
+    }
+    Ok(())
+}
+
+impl Run {
+    pub(super) fn jobs(&self) -> impl DoubleEndedIterator<Item = JobId> {
+        self.steps.iter().flat_map(|step| step.jobs.iter().copied())
+    }
+
+    /// Returns true if each step has done some task. A run that a typo has broken must not push out good ones.
+    fn has_got_through(&self, client: &Client) -> Result<bool> {
+        for step in self.steps.iter().filter(|step| !step.is_temporary) {
+            let jobs =
+                step.jobs.iter().map(|job| find_job(client, *job)).collect::<Result<Vec<_>>>()?;
+            if jobs.iter().flatten().all(|job| job.summary().done_count == 0) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl RunStep {
+    pub(super) fn read_tasks(&self, client: &Client) -> Result<Vec<RunTask>> {
+        read(client, self.tasks)
+    }
+}
+
+impl History {
+    /// Returns an empty one if the name does not exist.
+    pub(super) fn load(client: &Client, name: &str) -> Result<History> {
+        client.catch_up()?;
+        let named = match client.name(name).map_err(Error::from) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(History::default()),
+            named => named?,
+        };
+        match client.read_tree(named.pointer.file)?.entry(INDEX) {
+            Some(Entry { node: Node::File { file, .. }, .. }) => read(client, *file),
+            _ => Err(unreadable()),
+        }
+    }
+
+    /// `round` is that of garbage collection before its first new file was stored.
+    pub(super) fn save(&self, client: &Client, name: &str, round: u64) -> Result<()> {
+        let index = flow::encode(self);
+        let length = index.len() as u64;
+        let mut entries = vec![file_entry(INDEX, client.put_bytes(index)?, length)];
+        for run in &self.runs {
+            for step in &run.steps {
+                entries.push(file_entry(
+                    format!("{}-{}", run.number, step.name).as_bytes(),
+                    step.tasks,
+                    step.tasks_length,
+                ));
+            }
+        }
+        let tree = client.put_folder(&Folder::new(entries).map_err(client::ClientError::from)?)?;
+        Ok(client.set_name(name, tree, client.renewed(round))?)
+    }
+
+    /// Keeps the newest run, and earlier ones until `count` of those have got through.
+    pub(super) fn trim(&mut self, client: &Client, count: usize) -> Result<()> {
+        let mut good_count = 0;
+        let mut broken_count = 0;
+        for run in self.runs.split_off(1) {
+            if good_count == count {
+                break;
+            }
+            let is_good = run.has_got_through(client)?;
+            good_count += usize::from(is_good);
+            broken_count += usize::from(!is_good);
+            if is_good || broken_count <= BROKEN_RUNS {
+                self.runs.push(run);
+            }
+        }
+        Ok(())
+    }
+
+    /// Forgets the jobs that no kept run has, and the temporary ones that the newest lacks. Returns true if any
+    /// has gone. One that an unfinished job still reads stays known, for the next time.
+    pub(super) fn forget_unused(&mut self, client: &Client) -> Result<bool> {
+        let newest = BTreeSet::from_iter(self.runs.iter().take(1).flat_map(Run::jobs));
+        let kept = BTreeSet::from_iter(self.runs.iter().flat_map(Run::jobs));
+        let count = self.jobs.len();
+        for (job, known) in self.jobs.clone() {
+            if newest.contains(&job) || kept.contains(&job) && !known.is_temporary {
+                continue;
+            }
+            let whole = find_job(client, job)?;
+            let mut parts = whole.iter().flat_map(Lineage::parts).rev();
+            match parts.try_for_each(|part| client.change(part.id(), Change::Forget).map(drop)) {
+                Ok(()) => _ = self.jobs.remove(&job),
+                Err(error) if error.code().is_some() => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(self.jobs.len() < count)
+    }
+
+    /// Cancels all unfinished tasks but the `spared` ones.
+    pub(super) fn cancel(&self, client: &Client, spared: &BTreeSet<TaskAddress>) -> Result<()> {
+        // Readers come first, because the end of their inputs would start them.
+        let mut seen = BTreeSet::new();
+        for job in self.runs.iter().flat_map(|run| run.jobs().rev()).filter(|job| seen.insert(*job))
+        {
+            let Some(whole) = find_job(client, job)? else { continue };
+            let own =
+                spared.range(TaskAddress { job, task: 0 }..TaskAddress { job, task: u64::MAX });
+            let own = joined(own.map(|address| address.task..address.task + 1));
+            let cancelled = if own.is_empty() {
+                whole.open_parts().try_for_each(|part| client.cancel(part.id()).map(drop))
+            } else {
+                client.cancel_tasks(&whole, &gaps(0..whole.task_count(), own))
+            };
+            match cancelled {
+                // It has ended meanwhile.
+                Err(error)
+                    if error.code() == Some(ErrorCode::Invalid) || error.is_of_missing_job() => {}
+                cancelled => cancelled?,
+            }
+        }
+        Ok(())
+    }
+}

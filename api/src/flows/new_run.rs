@@ -1,0 +1,227 @@
+//! Divides the tasks of a planned run among jobs, and stores what those need.
+
+use std::collections::btree_map::Entry::Vacant;
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::internal::{PreparedStep, StepDecision, StepJob, StepTask};
+use client::logic::jobs::Submission;
+use client::{Client, ClientError, TaskList};
+use node::placeholders::names;
+use proto::flow::{self, Content, StepPlan, TaskAddress, TaskPlan};
+use proto::ids::JobId;
+use proto::tree::{Entry, Folder, Node};
+
+use super::history::{History, RunStep, RunTask, file_entry};
+use super::plan::Planner;
+use super::step::Step;
+use super::table::Role;
+use crate::error::Result;
+
+/// A run before its submission.
+pub(super) struct NewRun<'a> {
+    pub(super) client: &'a Client,
+    planner: &'a Planner<'a>,
+    pub(super) tasks: Vec<Vec<StepTask>>,
+    /// The new job of each step that needs one, by its position.
+    pub(super) jobs: BTreeMap<usize, JobId>,
+    addresses: Vec<Vec<Option<TaskAddress>>>,
+}
+
+impl<'a> NewRun<'a> {
+    pub(super) fn of(
+        client: &'a Client,
+        planner: &'a Planner<'a>,
+        tasks: Vec<Vec<StepTask>>,
+        history: &History,
+    ) -> Result<NewRun<'a>> {
+        let mut jobs = BTreeMap::new();
+        let mut all_addresses = Vec::new();
+        let last_with_work = tasks
+            .iter()
+            .rposition(|tasks| tasks.iter().any(|task| task.decision == StepDecision::Run));
+        for (position, (step, tasks)) in planner.graph.steps.iter().zip(&tasks).enumerate() {
+            let mut addresses = Vec::from_iter(tasks.iter().map(|task| match task.decision {
+                StepDecision::Reuse(address) | StepDecision::Keep(address) => Some(address),
+                StepDecision::Run | StepDecision::Omit => None,
+            }));
+            // A reader that has once failed holds the old job, so new readers get a copy that can go.
+            let needs_copy = step.spec.is_temporary && last_with_work > Some(position);
+            let has_rows = own_rows(tasks).next().is_some();
+            if has_rows && (needs_copy || has_changed(client, step, tasks, &addresses, history)?) {
+                let job = client::new_job_id()?;
+                jobs.insert(position, job);
+                for (task, row) in (0..).zip(own_rows(tasks)) {
+                    addresses[row] = Some(TaskAddress { job, task });
+                }
+            }
+            all_addresses.push(addresses);
+        }
+        Ok(NewRun { client, planner, tasks, jobs, addresses: all_addresses })
+    }
+
+    /// Stores all that the jobs need. Returns `None` if it has added keys to `lost`.
+    pub(super) fn prepare(
+        &self,
+        templates: &BTreeMap<usize, Submission>,
+        lost: &mut BTreeSet<u128>,
+    ) -> Result<Option<Vec<PreparedStep>>> {
+        let mut all = Vec::new();
+        let lost_count = lost.len();
+        for (&position, &job) in &self.jobs {
+            let rows = Vec::from_iter(own_rows(&self.tasks[position]));
+            let prepared =
+                self.client.prepare_step(&templates[&position], self.job(position, job, &rows)?)?;
+            lost.extend(prepared.lost.iter().map(|task| self.tasks[position][rows[*task]].key));
+            all.push(prepared);
+        }
+        Ok((lost.len() == lost_count).then_some(all))
+    }
+
+    fn job(&self, position: usize, job: JobId, rows: &[usize]) -> Result<StepJob> {
+        let step = &self.planner.graph.steps[position];
+        let titles = self.planner.parts.title_columns(&step.table);
+        let mut plan =
+            StepPlan { name: step.spec.name.clone(), rules: step.rules(), tasks: Vec::new() };
+        let mut reused = Vec::new();
+        let mut files = BTreeMap::new();
+        // For each job that it reads: true while each task reads only the one with its own number.
+        let mut read_jobs = BTreeMap::new();
+        for (number, &row) in (0..).zip(rows) {
+            if let StepDecision::Reuse(address) = self.tasks[position][row].decision {
+                reused.push(Some(address));
+                plan.tasks.push(Vec::new());
+                continue;
+            }
+            let inputs = self.planner.inputs(step, row, |read| {
+                let address =
+                    self.addresses[read.step][read.row].expect("the plan has what a task reads");
+                *read_jobs.entry(address.job).or_insert(true) &= address.task == number;
+                address
+            })?;
+            for part in inputs.iter().flatten() {
+                let Content::Files(stored) = &part.content else { continue };
+                for &flow::StoredFile { file, length, is_tree, .. } in stored {
+                    files.insert(file.to_string(), Node::File { file, length });
+                    // A small tree cannot be named by its UUID inside another one, so its entries are copied.
+                    if is_tree && let Vacant(entry) = files.entry(format!("{file}.tree")) {
+                        entry.insert(Node::Folder(self.client.read_tree(file)?));
+                    }
+                }
+            }
+            let task = TaskPlan {
+                title: step.table.title(row, &titles),
+                values: self.planner.values(step, row),
+                piece: step.piece(row),
+                inputs,
+            };
+            reused.push(None);
+            plan.tasks.push(flow::encode(&task));
+        }
+        let plan = flow::encode(&plan);
+        let length = plan.len() as u64;
+        if length > client::MEMORY_LIMIT {
+            return Err(step
+                .spec
+                .keys
+                .wrong("input", "the step's tasks have too many inputs in all")
+                .with_hint("gather what they share in a step of its own"));
+        }
+        let plan = self.client.put_bytes(plan)?;
+        let entries = files.into_iter().map(|(name, node)| Entry {
+            name: name.into(),
+            mode: 0o755,
+            modified: None,
+            node,
+        });
+        let folder = Folder::new(entries.chain([file_entry(b"plan", plan, length)]).collect());
+        let line = |row: &usize| {
+            Vec::from_iter(
+                step.table.positions(Role::Key).map(|column| &*step.table.rows[*row][column]),
+            )
+            .join("\0")
+        };
+        // Once the last job is there, the masters know all readers.
+        let is_last = self.jobs.keys().last() == Some(&position);
+        Ok(StepJob {
+            job,
+            rows: TaskList::of(None, rows.iter().map(line))?,
+            reused,
+            plan,
+            files: self.client.put_folder(&folder.map_err(ClientError::from)?)?,
+            followed_jobs: read_jobs
+                .iter()
+                .filter(|(_, is_followed)| **is_followed)
+                .map(|(job, _)| *job)
+                .collect(),
+            read_jobs: read_jobs.into_keys().collect(),
+            releases: if is_last { self.temporary_jobs() } else { Vec::new() },
+        })
+    }
+
+    fn jobs_of(&self, position: usize) -> BTreeSet<JobId> {
+        self.addresses[position].iter().flatten().map(|address| address.job).collect()
+    }
+
+    fn temporary_jobs(&self) -> Vec<JobId> {
+        let steps = &self.planner.graph.steps;
+        let jobs = |is_temporary| {
+            let positions = (0..steps.len())
+                .filter(|position| steps[*position].spec.is_temporary == is_temporary);
+            BTreeSet::from_iter(positions.flat_map(|position| self.jobs_of(position)))
+        };
+        jobs(true).difference(&jobs(false)).copied().collect()
+    }
+
+    pub(super) fn record(&self, position: usize) -> Result<RunStep> {
+        let step = &self.planner.graph.steps[position];
+        let titles = self.planner.parts.title_columns(&step.table);
+        let fetched = BTreeSet::from_iter(
+            step.gets.iter().flat_map(|get| names(&get.pattern).chain(names(&get.path))),
+        );
+        let tasks = self.tasks[position].iter().enumerate().map(|(row, task)| RunTask {
+            key: task.key,
+            token: task.token,
+            address: self.addresses[position][row],
+            title: step.table.title(row, &titles),
+            values: fetched
+                .iter()
+                .filter_map(|name| Some((name.to_string(), step.value(row, name)?)))
+                .collect(),
+        });
+        let tasks = flow::encode(&Vec::from_iter(tasks));
+        Ok(RunStep {
+            name: step.spec.name.clone(),
+            jobs: self.jobs_of(position).into_iter().collect(),
+            is_temporary: step.spec.is_temporary,
+            may_skip: step.may_skip,
+            has_pieces: step.piece(0).is_some(),
+            gets: step.gets.clone(),
+            tasks_length: tasks.len() as u64,
+            tasks: self.client.put_bytes(tasks)?,
+        })
+    }
+}
+
+/// Returns the rows that a step's new job has.
+fn own_rows(tasks: &[StepTask]) -> impl Iterator<Item = usize> {
+    (0..tasks.len())
+        .filter(|row| matches!(tasks[*row].decision, StepDecision::Run | StepDecision::Reuse(_)))
+}
+
+/// Returns false if the step is as the last run has left it.
+fn has_changed(
+    client: &Client,
+    step: &Step,
+    tasks: &[StepTask],
+    addresses: &[Option<TaskAddress>],
+    history: &History,
+) -> Result<bool> {
+    let is_same =
+        |old: &&RunStep| old.name == step.spec.name && old.is_temporary == step.spec.is_temporary;
+    let last = history.runs.first().and_then(|run| run.steps.iter().find(is_same));
+    let Some(last) = last.filter(|_| tasks.iter().all(|task| task.decision != StepDecision::Run))
+    else {
+        return Ok(true);
+    };
+    Ok(last.read_tasks(client)?.iter().map(|task| &task.address).ne(addresses))
+}

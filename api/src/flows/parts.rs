@@ -1,0 +1,334 @@
+//! Says for each task which tasks and files it reads, and in which folders it sees them.
+
+use std::collections::BTreeMap;
+
+use node::placeholders::{Values, fill, names};
+use proto::flow::{Content, InputKind, Part, StoredFile};
+
+use super::graph::{Graph, ROWS_INPUT};
+use super::step::{InputSource, Step, StepInput, StepSource};
+use super::table::{Role, Table, Wanted, folder_name};
+use crate::error::{Error, Result};
+
+/// A task of the new run.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TaskRef {
+    pub(super) step: usize,
+    pub(super) row: usize,
+}
+
+/// Returns the file that a text names, with its indexes, or nothing if an optional one is absent.
+pub(super) type FindFile<'a> = &'a mut dyn FnMut(&str, bool) -> Result<Vec<StoredFile>>;
+
+/// How well a column names a row. Folders are named so, and a new column should not rename them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Identity,
+    Used,
+    Unused,
+    /// It names a file, which may move.
+    Path,
+}
+
+#[derive(Debug)]
+pub(super) struct Parts<'a> {
+    graph: &'a Graph,
+    ranks: BTreeMap<String, Rank>,
+}
+
+/// What a task wants of one input. A step that is off passes it on to one of its own.
+struct Wish<'a> {
+    asked: &'a StepInput,
+    find_file: FindFile<'a>,
+    found: Vec<Part<TaskRef>>,
+}
+
+impl<'a> Parts<'a> {
+    pub(super) fn of(graph: &'a Graph) -> Parts<'a> {
+        let mut ranks = BTreeMap::from([("path".to_owned(), Rank::Path)]);
+        let mut set = |name: &str, rank: Rank| {
+            let known = ranks.entry(name.to_lowercase()).or_insert(rank);
+            *known = rank.min(*known);
+        };
+        for step in &graph.steps {
+            step.used.iter().for_each(|name| set(name, Rank::Used));
+            for column in step.table.positions(Role::Key).map(|column| &step.table.columns[column])
+            {
+                let is_named_so = ["sample", "id"].contains(&column.name.to_lowercase().as_str());
+                if is_named_so
+                    || step.groups.is_some()
+                    || column.origin.is_empty()
+                    || column.origin.contains(&format!("{{{}}}", column.name))
+                {
+                    set(&column.name, Rank::Identity);
+                }
+            }
+            for input in &step.inputs {
+                let InputSource::File(text) = &input.source else { continue };
+                // In `reads/{sample}.fq`, the column is a name. In `{reads}`, it is a path.
+                for name in names(text) {
+                    let is_whole = text.ends_with(&format!("{{{name}}}"))
+                        || text.starts_with(&format!("{{{name}}}/"));
+                    set(name, if is_whole { Rank::Path } else { Rank::Used });
+                }
+            }
+        }
+        Parts { graph, ranks }
+    }
+
+    /// Returns the columns that tell some rows apart. A single row gets the best one, if the flow uses that.
+    fn naming_columns(
+        &self,
+        table: &Table,
+        rows: &[usize],
+        is_fixed: &dyn Fn(usize) -> bool,
+    ) -> Vec<usize> {
+        let rank = |column: &usize| {
+            self.ranks
+                .get(&table.columns[*column].name.to_lowercase())
+                .copied()
+                .unwrap_or(Rank::Unused)
+        };
+        let mut candidates =
+            Vec::from_iter(table.positions(Role::Key).filter(|column| !is_fixed(*column)));
+        candidates.sort_by_key(rank);
+        let mut chosen = table.naming_columns(rows, &candidates);
+        if chosen.is_empty() {
+            chosen.extend(candidates.first().filter(|column| rank(column) <= Rank::Used));
+        }
+        chosen
+    }
+
+    pub(super) fn title_columns(&self, table: &Table) -> Vec<usize> {
+        self.naming_columns(table, &Vec::from_iter(0..table.rows.len()), &|_| false)
+    }
+
+    /// Returns the folder for each row of a list.
+    fn folders(
+        &self,
+        table: &Table,
+        rows: &[usize],
+        is_fixed: &dyn Fn(usize) -> bool,
+        asked: &StepInput,
+    ) -> Vec<String> {
+        if asked.rule.kind != InputKind::List {
+            return vec![String::new(); rows.len()];
+        }
+        let columns = self.naming_columns(table, rows, is_fixed);
+        if !columns.is_empty() {
+            return table.labels(rows, &columns);
+        }
+        // The workers add the names of pieces. Otherwise `inputs/*/FILE` must also match a list of one row.
+        let has_free = |role| table.positions(role).any(|column| !is_fixed(column));
+        let name = if has_free(Role::Key) && !has_free(Role::Piece) { "only" } else { "" };
+        vec![name.to_owned(); rows.len()]
+    }
+
+    /// Returns the parts of each input of a task.
+    pub(super) fn of_task(
+        &self,
+        step: &Step,
+        row: usize,
+        find_file: FindFile<'_>,
+    ) -> Result<Vec<Vec<Part<TaskRef>>>> {
+        let mut all = Vec::new();
+        for asked in &step.inputs {
+            let mut wish = Wish { asked, find_file, found: Vec::new() };
+            self.add(&mut wish, step, asked, row, "").and_then(|()| wish.check_count()).map_err(
+                |error| {
+                    let title = step.table.title(row, &self.title_columns(&step.table));
+                    let place =
+                        format!("the input {:?} of {} {title}", asked.rule.name, step.spec.name);
+                    step.spec.keys.locate(asked.key, error.within(place.trim_end()))
+                },
+            )?;
+            all.push(wish.found);
+        }
+        Ok(all)
+    }
+
+    fn add(
+        &self,
+        wish: &mut Wish<'_>,
+        step: &Step,
+        input: &StepInput,
+        row: usize,
+        folder: &str,
+    ) -> Result<()> {
+        match &input.source {
+            InputSource::File(text) => self.add_files(wish, step, text, row, folder),
+            InputSource::Step(source) => self.add_tasks(wish, step, source, row, folder),
+        }
+    }
+
+    fn add_files(
+        &self,
+        wish: &mut Wish<'_>,
+        step: &Step,
+        text: &str,
+        row: usize,
+        folder: &str,
+    ) -> Result<()> {
+        let is_key = |name: &str| {
+            step.table
+                .position(name)
+                .is_some_and(|column| step.table.columns[column].role == Role::Key)
+        };
+        let is_shared = match wish.asked.rule.kind {
+            InputKind::List => names(text).all(is_key),
+            _ => names(text).all(|name| step.table.position(name).is_some()),
+        };
+        let mut members = step.members(row);
+        members.truncate(if is_shared { 1 } else { usize::MAX });
+        let folders = self.folders(
+            &step.base,
+            &members,
+            &|column| is_shared || is_key(&step.base.columns[column].name),
+            wish.asked,
+        );
+        for (member, own_folder) in members.into_iter().zip(folders) {
+            let value =
+                |name: &str| step.table.value(row, name).or_else(|| step.base.value(member, name));
+            let is_optional = wish.asked.rule.is_optional;
+            if text.is_empty() || names(text).filter_map(value).any(|cell| cell.trim().is_empty()) {
+                if is_optional {
+                    continue;
+                }
+                return Err(Error::invalid("its cell is empty")
+                    .with_hint("fill it in, or write optional-input"));
+            }
+            let files = (wish.find_file)(&fill(text, value), is_optional)?;
+            // The file of a skipped row is left out. A task with one row learns of that from its first input.
+            let needs_gate = if step.groups.is_some() { !is_shared } else { !step.spec.is_on };
+            let task = if needs_gate { self.gate_of(step, member) } else { None };
+            let skips_failure =
+                task.is_some_and(|task| self.graph.steps[task.step].spec.skips_failures);
+            wish.found.push(Part {
+                folder: joined(folder, &own_folder),
+                task,
+                skips_failure,
+                content: Content::Files(files),
+            });
+        }
+        Ok(())
+    }
+
+    /// Returns the task that decides if a row of a step's base is skipped.
+    fn gate_of(&self, step: &Step, member: usize) -> Option<TaskRef> {
+        let position = step.parent?;
+        let parent = &self.graph.steps[position];
+        match parent.spec.is_on {
+            _ if !parent.may_skip => None,
+            true => Some(TaskRef {
+                step: position,
+                row: member / (step.base.rows.len() / parent.table.rows.len()),
+            }),
+            false => {
+                self.gate_of(parent, parent.members(member)[0]).filter(|_| parent.groups.is_none())
+            }
+        }
+    }
+
+    fn add_tasks(
+        &self,
+        wish: &mut Wish<'_>,
+        step: &Step,
+        source: &StepSource,
+        row: usize,
+        folder: &str,
+    ) -> Result<()> {
+        let other = &self.graph.steps[source.step];
+        let wanted = source.join.wanted(&step.table, row);
+        let conditions = || source.join.conditions.iter().zip(&wanted);
+        let rows = source.join.rows_with(&wanted);
+        if rows.is_empty() && !wish.asked.rule.is_optional {
+            let shown = conditions().map(|(condition, value)| {
+                format!("{}={value:?}", other.table.columns[condition.column].name)
+            });
+            return Err(Error::invalid(format!(
+                "no row of {} has {}",
+                other.spec.name,
+                Vec::from_iter(shown).join(" ")
+            )));
+        }
+        // The files of another sample than the task's own lie under its name.
+        let mut folder = folder.to_owned();
+        for (_, value) in
+            conditions().filter(|(condition, _)| matches!(condition.wanted, Wanted::Text(_)))
+        {
+            folder = joined(&folder, &folder_name(value));
+        }
+        let folders =
+            self.folders(&other.table, rows, &|column| source.join.fixes(column), wish.asked);
+        for (&other_row, own_folder) in rows.iter().zip(folders) {
+            let folder = joined(&folder, &own_folder);
+            if !other.spec.is_on {
+                if let Some(input) = replacement(other, source, wish.asked)? {
+                    self.add(wish, other, input, other_row, &folder)?;
+                }
+                continue;
+            }
+            let content = source.pattern.as_ref().map_or(Content::Nothing, |pattern| {
+                let value = |name: &str| {
+                    if other.has_column(name) {
+                        other.value(other_row, name)
+                    } else {
+                        step.value(row, name)
+                    }
+                };
+                let values = Values::from_iter(
+                    names(pattern).filter_map(|name| Some((name.to_owned(), value(name)?))),
+                );
+                Content::Outputs { pattern: pattern.clone(), values, is_optional: source.may_lack }
+            });
+            let task = Some(TaskRef { step: source.step, row: other_row });
+            wish.found.push(Part {
+                folder,
+                task,
+                skips_failure: other.spec.skips_failures,
+                content,
+            });
+        }
+        Ok(())
+    }
+}
+
+impl Wish<'_> {
+    fn check_count(&self) -> Result<()> {
+        let name = &self.asked.rule.name;
+        if self.asked.rule.kind == InputKind::Single && self.found.len() > 1 {
+            return Err(Error::invalid(format!("it matches {} rows", self.found.len())).with_hint(format!(
+                "write {{inputs:{name}}} for all of them, or give the step its own row with rows = \"STEP\""
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the input of a step that is off which takes the place of its output.
+fn replacement<'a>(
+    off: &'a Step,
+    source: &StepSource,
+    asked: &StepInput,
+) -> Result<Option<&'a StepInput>> {
+    let name = &off.spec.name;
+    let named = |wanted: &str| off.inputs.iter().find(|input| input.rule.name == wanted);
+    let is_piece = |input: &StepInput| matches!(input.rule.kind, InputKind::Piece { .. });
+    if !asked.rule.is_optional && (is_piece(asked) || off.inputs.iter().any(is_piece)) {
+        return Err(Error::invalid(format!("{name} is off, and so gives no rows at run time"))
+            .with_hint("give this step the same when"));
+    }
+    let Some(pattern) = &source.pattern else { return Ok(named(ROWS_INPUT)) };
+    match off.spec.keys.pairs("otherwise")?.iter().find(|(output, _)| output == pattern) {
+        Some((_, input)) => named(input).map(Some).ok_or_else(|| off.spec.keys.wrong("otherwise", format!("{name} has no input {input:?}"))),
+        None if asked.rule.is_optional => Ok(None),
+        None => Err(Error::invalid(format!("{name} is off")).with_hint(format!(
+            "give it otherwise = {{ {pattern:?} = \"INPUT\" }}, write optional-input, or give this step the same when"
+        ))),
+    }
+}
+
+fn joined(one: &str, other: &str) -> String {
+    let separator = if one.is_empty() || other.is_empty() { "" } else { "_" };
+    format!("{one}{separator}{other}")
+}

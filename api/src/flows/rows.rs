@@ -1,0 +1,134 @@
+//! Reads the tables that come from this machine: sheets, lists, and patterns of files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use client::Notes;
+use client::internal::Code;
+use node::placeholders::{self, Values};
+
+use super::spec::tidy;
+use super::table::{Cell, Column, Role, Table};
+use crate::command::Command;
+use crate::error::{Error, Result};
+use crate::file_rows::FILE_COLUMNS;
+use crate::local::home::with_home;
+
+fn key_column(name: &str, origin: &str) -> Column {
+    Column { name: name.to_owned(), origin: origin.to_owned(), role: Role::Key }
+}
+
+/// Reads a sheet by the rules of `--table`. `used` are the columns that the step names, which show its header.
+pub(super) fn of_sheet(path: &Path, used: &BTreeSet<String>, notes: &mut Notes) -> Result<Table> {
+    let words = used.iter().filter(|name| !["index", "line", "task"].contains(&name.as_str()));
+    let mut command = Command::new("true");
+    command.args(words.map(|name| format!("{{{name}}}"))).table(path);
+    read(&command, path, notes)
+}
+
+pub(super) fn of_lines(path: &Path, notes: &mut Notes) -> Result<Table> {
+    read(Command::new("true").arg("{line}").each_line(path), path, notes)
+}
+
+fn read(command: &Command, path: &Path, notes: &mut Notes) -> Result<Table> {
+    let origin = tidy(&path.to_string_lossy());
+    let checked = command.check()?;
+    let about_list = checked.notes.coded().filter(|(code, _)| *code == Code::ListText);
+    notes.push(Code::ListText, about_list.map(|(_, text)| text.to_owned()));
+    let tasks = checked.draft.tasks()?;
+    let mut rows = Vec::new();
+    for (index, line) in tasks.iter() {
+        let line = str::from_utf8(line.unwrap_or_default()).map_err(|_| {
+            Error::invalid(format!("row {} of {origin} is not UTF-8", index + 1))
+                .with_hint("save the file as UTF-8")
+        })?;
+        rows.push(Vec::from_iter(line.split('\0').map(Cell::from)));
+    }
+    let mut header = tasks.header().map_or(vec!["line".to_owned()], <[String]>::to_vec);
+    header.truncate(rows[0].len());
+    let columns =
+        header.iter().map(|name| key_column(name.trim_start_matches(['#', ' ']), &origin));
+    let table = Table { columns: columns.collect(), rows };
+    let mut names = BTreeSet::new();
+    if let Some(column) =
+        table.columns.iter().find(|column| !column.name.is_empty() && !names.insert(&column.name))
+    {
+        return Err(Error::invalid(format!("two columns of {origin} are named {}", column.name))
+            .with_hint("rename one"));
+    }
+    let all = Vec::from_iter(0..table.columns.len());
+    if let Some(equal) = table.rows_by(&all).into_values().find(|rows| rows.len() > 1) {
+        return Err(Error::invalid(format!(
+            "the rows {} and {} of {origin} are equal",
+            equal[0] + 1,
+            equal[1] + 1
+        ))
+        .with_hint("remove one, or add a column that tells them apart"));
+    }
+    Ok(table)
+}
+
+/// Makes a row for each file, with a column for each placeholder of the patterns.
+pub(super) fn of_files(folder: &Path, patterns: &[String]) -> Result<Table> {
+    let mut names = Vec::new();
+    for name in patterns.iter().flat_map(|pattern| placeholders::names(pattern)).chain(FILE_COLUMNS)
+    {
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    let mut found = BTreeMap::new();
+    for pattern in patterns {
+        let pattern = with_home(pattern.as_bytes()).display().to_string();
+        let mut loose = placeholders::fill(&pattern, |_| Some("?*".into()));
+        if !loose.starts_with('/') {
+            loose = Path::new(&glob::Pattern::escape(&folder.to_string_lossy()))
+                .join(loose)
+                .display()
+                .to_string();
+        }
+        for file in crate::submission::matching_files(&loose)? {
+            let from_folder = tidy(&folder.to_string_lossy());
+            let inside = file
+                .strip_prefix(from_folder)
+                .ok()
+                .filter(|_| !pattern.starts_with('/'))
+                .unwrap_or(&file);
+            let path = tidy(&inside.to_string_lossy());
+            let mut values = Values::new();
+            if placeholders::names(&pattern).next().is_some() {
+                // The loose pattern also matches where a name that stands twice has two values.
+                let Some(captured) = placeholders::capture(&tidy(&pattern), &path, &values) else {
+                    continue;
+                };
+                values = captured;
+            }
+            for (name, part) in [("stem", file.file_stem()), ("name", file.file_name())] {
+                values
+                    .entry(name.into())
+                    .or_insert(part.unwrap_or_default().to_string_lossy().into());
+            }
+            values.insert("path".into(), path.clone());
+            found.insert(
+                path,
+                Vec::from_iter(
+                    names.iter().map(|name| Cell::from(values.remove(*name).unwrap_or_default())),
+                ),
+            );
+        }
+    }
+    if found.is_empty() {
+        return Err(Error::invalid(format!("no file matches {patterns:?}")));
+    }
+    let columns = names.iter().map(|name| key_column(name, &patterns.join(" "))).collect();
+    Ok(Table { columns, rows: found.into_values().collect() })
+}
+
+/// Multiplies a table by `NAME=VALUES`.
+pub(super) fn with_parameter(table: &Table, text: &str) -> Result<Table> {
+    let (name, values) = crate::flags::parameter(text.as_ref())?;
+    if values.is_empty() || BTreeSet::from_iter(&values).len() < values.len() {
+        return Err(Error::invalid(format!("the parameter {name} has no values, or one twice")));
+    }
+    table.times(key_column(&name, ""), values.iter().map(|value| value.to_string_lossy().into()))
+}

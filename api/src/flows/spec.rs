@@ -1,0 +1,272 @@
+//! One step as its file has it, before any other step or any row is known.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use node::placeholders::Values;
+use proto::description::input_placeholder;
+use toml::{Table, Value};
+
+use super::keys;
+use crate::command::{Command, Start};
+use crate::error::{Error, Result};
+use crate::file_rows::FILE_INPUT;
+use crate::flags::Submit;
+use crate::flags::file::{scalar, words};
+use crate::front_end::FrontEnd;
+
+/// The names of a flow and a step must fit into that of a job.
+const NAME_BYTES: usize = 50;
+
+const SHELL: [&str; 5] = ["bash", "-eu", "-o", "pipefail", "-c"];
+
+/// A table of the file.
+#[derive(Debug)]
+pub(super) struct Keys {
+    pub(super) file: String,
+    pub(super) table: Table,
+    pub(super) lines: BTreeMap<String, usize>,
+}
+
+#[derive(Debug)]
+pub(super) struct StepSpec {
+    pub(super) name: String,
+    pub(super) keys: Keys,
+    /// The program and its arguments.
+    pub(super) words: Vec<String>,
+    /// Its job, without tasks and inputs.
+    pub(super) template: Command,
+    pub(super) outputs: Vec<String>,
+    pub(super) optional_outputs: Vec<String>,
+    pub(super) skip_codes: Vec<i32>,
+    pub(super) skips_failures: bool,
+    pub(super) is_on: bool,
+    pub(super) is_temporary: bool,
+    pub(super) reuses: bool,
+}
+
+pub(super) fn check_name(name: &str) -> Result<()> {
+    let is_plain = name.chars().all(|letter| letter.is_alphanumeric() || "_-".contains(letter));
+    if is_plain && (1..=NAME_BYTES).contains(&name.len()) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "{name:?} is no name: use up to {NAME_BYTES} letters, digits, - and _"
+    )))
+}
+
+pub(super) fn tidy(path: &str) -> String {
+    String::from_utf8_lossy(&node::text::tidy_path(path.as_bytes())).into_owned()
+}
+
+impl Keys {
+    /// Adds the line of a key to an error, or else the table's first.
+    pub(super) fn locate(&self, key: &str, error: Error) -> Error {
+        let line = self.lines.get(key).or(self.lines.values().min()).unwrap_or(&1);
+        error.verbatim().within(&format!("line {line} of {}", self.file))
+    }
+
+    pub(super) fn wrong(&self, key: &str, text: impl Into<String>) -> Error {
+        self.locate(key, Error::invalid(text))
+    }
+
+    pub(super) fn has(&self, key: &str) -> bool {
+        self.table.contains_key(key)
+    }
+
+    fn text_of(&self, key: &str, value: &Value) -> Result<String> {
+        scalar(value)
+            .or(value.as_bool().map(|flag| flag.to_string()))
+            .ok_or_else(|| self.wrong(key, format!("{key} takes texts or numbers, not {value}")))
+    }
+
+    pub(super) fn text(&self, key: &str) -> Result<Option<String>> {
+        self.table.get(key).map(|value| self.text_of(key, value)).transpose()
+    }
+
+    /// One text counts as a list, and a table gives `NAME=VALUE`.
+    pub(super) fn list(&self, key: &str) -> Result<Vec<String>> {
+        match self.table.get(key) {
+            Some(Value::Array(all)) => all.iter().map(|value| self.text_of(key, value)).collect(),
+            Some(Value::Table(_)) => {
+                Ok(self.pairs(key)?.iter().map(|(name, value)| format!("{name}={value}")).collect())
+            }
+            _ => Ok(Vec::from_iter(self.text(key)?)),
+        }
+    }
+
+    /// A list in the table becomes one text, as `--param` reads it.
+    pub(super) fn pairs(&self, key: &str) -> Result<Vec<(String, String)>> {
+        let Some(value) = self.table.get(key) else { return Ok(Vec::new()) };
+        let table = value
+            .as_table()
+            .ok_or_else(|| self.wrong(key, format!("{key} is a table, such as {{ a = \"b\" }}")))?;
+        let mut pairs = Vec::new();
+        for (name, value) in table {
+            let text = match value {
+                Value::Array(all) => {
+                    let escaped =
+                        all.iter().map(|value| Ok(self.text_of(key, value)?.replace(',', "\\,")));
+                    escaped.collect::<Result<Vec<_>>>()?.join(",")
+                }
+                value => self.text_of(key, value)?,
+            };
+            pairs.push((name.clone(), text));
+        }
+        Ok(pairs)
+    }
+
+    pub(super) fn count(&self, key: &str) -> Result<Option<u32>> {
+        let Some(text) = self.text(key)? else { return Ok(None) };
+        let count = text.parse().ok().filter(|count| *count > 0);
+        count
+            .map(Some)
+            .ok_or_else(|| self.wrong(key, format!("{key} is a number from 1, not {text:?}")))
+    }
+
+    fn flag(&self, key: &str) -> Result<Option<bool>> {
+        let Some(text) = self.text(key)? else { return Ok(None) };
+        text.to_lowercase()
+            .parse()
+            .map(Some)
+            .map_err(|_| self.wrong(key, format!("{key} is true or false, not {text:?}")))
+    }
+
+    fn condition(&self, key: &str, variables: &Values) -> Result<Option<bool>> {
+        if !self.table.get(key).is_some_and(Value::is_table) {
+            return self.flag(key);
+        }
+        let mut holds = true;
+        for (name, wanted) in self.pairs(key)? {
+            let value = variables.get(&format!("var:{name}"));
+            holds &= *value
+                .ok_or_else(|| self.wrong(key, format!("{name:?} is not among the [vars]")))?
+                == wanted;
+        }
+        Ok(Some(holds))
+    }
+}
+
+impl StepSpec {
+    pub(super) fn read(keys: Keys, folder: &Path, variables: &Values) -> Result<StepSpec> {
+        let name = keys.text("name")?.ok_or_else(|| keys.wrong("name", "the step has no name"))?;
+        check_name(&name).map_err(|error| keys.locate("name", error))?;
+        let mut skips = keys.list("skip-on")?;
+        let skips_failures = skips.extract_if(.., |text| text == "failure").count() > 0;
+        let skip_codes: Option<_> = skips
+            .iter()
+            .map(|text| text.parse().ok().filter(|code| (1..=255).contains(code)))
+            .collect();
+        let patterns =
+            |key| keys.list(key).map(|all| Vec::from_iter(all.iter().map(|path| tidy(path))));
+        let mut step = StepSpec {
+            name,
+            words: words_of(&keys)?,
+            template: Command::default(),
+            outputs: patterns("output")?,
+            optional_outputs: patterns("optional-output")?,
+            skip_codes: skip_codes.ok_or_else(|| {
+                keys.wrong("skip-on", "skip-on takes exit codes from 1 to 255, and \"failure\"")
+            })?,
+            skips_failures,
+            is_on: keys.condition("when", variables)?.unwrap_or(true)
+                & !keys.condition("unless", variables)?.unwrap_or(false),
+            is_temporary: keys.flag("temporary")?.unwrap_or(false),
+            reuses: keys.flag("reuse")?.unwrap_or(true),
+            keys,
+        };
+        // The streams are always kept.
+        step.outputs.retain(|pattern| pattern != "stdout" && pattern != "stderr");
+        if step.is_on {
+            step.template = step.make_template(folder)?;
+        }
+        Ok(step)
+    }
+
+    /// Returns the key that has its command.
+    pub(super) fn command_key(&self) -> &'static str {
+        ["shell", "command"].into_iter().find(|key| self.keys.has(key)).unwrap_or("script")
+    }
+
+    pub(super) fn all_outputs(&self) -> impl Iterator<Item = &String> {
+        self.outputs.iter().chain(&self.optional_outputs)
+    }
+
+    fn make_template(&self, folder: &Path) -> Result<Command> {
+        let in_project = |path: &str| folder.join(path).display().to_string();
+        let mut table = Table::new();
+        for (key, value) in
+            self.keys.table.iter().filter(|(key, _)| !keys::is_own(key) || *key == "script")
+        {
+            let is_path = |text: &str| {
+                ["script", "image", "conda"].contains(&key.as_str()) && folder.join(text).exists()
+            };
+            let value = value
+                .as_str()
+                .filter(|text| is_path(text))
+                .map_or(value.clone(), |path| in_project(path).into());
+            table.insert(key.clone(), value);
+            // The keys before it have passed, so an error belongs to its line.
+            flags_of(&table).map_err(|error| self.keys.locate(key, error))?;
+        }
+        let mut words = self.words.clone();
+        if self.keys.has("script") {
+            words.remove(0);
+        } else if words[0].contains('/') && !words[0].starts_with('/') {
+            words[0] = in_project(&words[0]);
+            table.insert("upload".into(), true.into());
+        }
+        table.insert("command".into(), words.into());
+        table.insert("output".into(), Vec::from_iter(self.all_outputs().cloned()).into());
+        let mut command = Command { front_end: FrontEnd::Flags, ..Command::default() };
+        flags_of(&table)
+            .and_then(|flags| command.fill(vec![flags]))
+            .map_err(|error| self.keys.locate(self.command_key(), error))?;
+        if command.has_own_tasks()
+            || !command.inputs.is_empty()
+            || command.stdin.is_some()
+            || command.start != Start::Scratch
+        {
+            return Err(self.keys.wrong(
+                self.command_key(),
+                "in a flow, the #REMUDA lines of a script cannot give tasks or inputs",
+            ));
+        }
+        // This makes the scripts at its absolute paths count.
+        command.reuse();
+        Ok(command)
+    }
+}
+
+fn flags_of(table: &Table) -> Result<Submit> {
+    words(table).and_then(Submit::parse).map_err(Error::invalid)
+}
+
+fn words_of(keys: &Keys) -> Result<Vec<String>> {
+    if keys.table.get("command").is_some_and(|command| !command.is_array()) {
+        return Err(keys
+            .wrong("command", "command is a list of words")
+            .with_hint("write one text as shell = \"…\""));
+    }
+    let mut words = Vec::from_iter(keys.text("script")?);
+    words.extend(keys.list("command")?);
+    match keys.text("shell")? {
+        Some(text) if words.is_empty() => {
+            words.extend(SHELL.map(String::from).into_iter().chain([text.replace("\r\n", "\n")]))
+        }
+        None if !words.is_empty() => {}
+        _ => {
+            return Err(
+                keys.wrong("shell", "a step has either shell, or command and perhaps script")
+            );
+        }
+    }
+    if keys.has("each-file") {
+        for word in &mut words {
+            *word = node::placeholders::fill(word, |name| {
+                (name == FILE_INPUT).then(|| input_placeholder(name))
+            });
+        }
+    }
+    Ok(words)
+}

@@ -1,0 +1,106 @@
+//! A step with its rows, and with all that it names resolved.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use proto::flow::InputRule;
+use serde::{Deserialize, Serialize};
+
+use super::spec::StepSpec;
+use super::table::{Join, Table};
+
+#[derive(Debug)]
+pub(super) struct Step {
+    pub(super) spec: StepSpec,
+    pub(super) table: Arc<Table>,
+    /// Its rows before `group-by` and `param`.
+    pub(super) base: Arc<Table>,
+    /// The step from which it has those.
+    pub(super) parent: Option<usize>,
+    /// With `group-by`, the rows of `base` in each group.
+    pub(super) groups: Option<Vec<Vec<usize>>>,
+    /// The columns that are known only at run time.
+    pub(super) late_columns: BTreeSet<String>,
+    /// If its parent decides which rows there are, that is the first.
+    pub(super) inputs: Vec<StepInput>,
+    /// The placeholders in its command and its outputs.
+    pub(super) used: BTreeSet<String>,
+    pub(super) gets: Vec<Get>,
+    /// True if it or a step before it may skip a row. Only then do its tasks have reports.
+    pub(super) may_skip: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct StepInput {
+    pub(super) rule: InputRule,
+    /// The key that names it.
+    pub(super) key: &'static str,
+    pub(super) source: InputSource,
+}
+
+#[derive(Debug)]
+pub(super) enum InputSource {
+    /// A path, a URL or a stored name, with placeholders.
+    File(String),
+    Step(StepSource),
+}
+
+#[derive(Debug)]
+pub(super) struct StepSource {
+    pub(super) step: usize,
+    pub(super) join: Join,
+    /// `None` if only the outcomes count.
+    pub(super) pattern: Option<String>,
+    /// True if that is an optional output.
+    pub(super) may_lack: bool,
+}
+
+/// Says where outputs are fetched to. Runs store it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Get {
+    pub(super) pattern: String,
+    pub(super) path: String,
+    pub(super) is_optional: bool,
+}
+
+impl Step {
+    /// Returns the rows of `base` from which a row comes.
+    pub(super) fn members(&self, row: usize) -> Vec<usize> {
+        let group_count = self.groups.as_ref().map_or(self.base.rows.len(), Vec::len);
+        let group = row / (self.table.rows.len() / group_count);
+        self.groups.as_ref().map_or(vec![group], |groups| groups[group].clone())
+    }
+
+    /// Returns the value of a column, unless only the workers will know it.
+    pub(super) fn value(&self, row: usize, name: &str) -> Option<String> {
+        self.table.value(row, name).filter(|_| !self.late_columns.contains(name))
+    }
+
+    pub(super) fn has_column(&self, name: &str) -> bool {
+        self.late_columns.contains(name) || self.table.position(name).is_some()
+    }
+
+    pub(super) fn step_sources(&self) -> impl Iterator<Item = &StepSource> {
+        self.inputs.iter().filter_map(|input| match &input.source {
+            InputSource::Step(source) => Some(source),
+            InputSource::File(_) => None,
+        })
+    }
+
+    /// Returns true if a pattern asks for an optional output, and for no required one.
+    pub(super) fn may_lack(&self, pattern: &str) -> bool {
+        let any_fits =
+            |outputs: &[String]| outputs.iter().any(|output| may_overlap(output, pattern));
+        self.spec.optional_outputs.iter().any(|output| output == pattern)
+            || any_fits(&self.spec.optional_outputs) && !any_fits(&self.spec.outputs)
+    }
+}
+
+/// Compares two patterns, by taking each for a path of the other.
+pub(super) fn may_overlap(one: &str, other: &str) -> bool {
+    let covers = |pattern: &str, path: &str| {
+        let loose = node::placeholders::fill_pattern(pattern, &Default::default());
+        node::pattern::Pattern::new(&loose).selects(path.as_bytes())
+    };
+    one == other || covers(one, other) || covers(other, one)
+}

@@ -1,0 +1,315 @@
+//! Checks a flow, and makes a run of it: at most one new job for each step.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::internal::{Code, PreparedStep, StepDecision, StepTask};
+use client::logic::jobs::Submission;
+use client::{Client, Notes};
+use proto::description::ALL_CPUS;
+use serde::Serialize;
+
+use super::fetch::check_paths;
+use super::file::FlowSpec;
+use super::files::NamedFiles;
+use super::graph::Graph;
+use super::history::{History, KnownJob, Run};
+use super::new_run::NewRun;
+use super::parts::Parts;
+use super::plan::{Planner, read_earlier};
+use super::project::Project;
+use super::request::FlowFile;
+use super::run::FlowRun;
+use super::step::Step;
+use super::table::Role;
+use crate::admin::backup::data_format;
+use crate::blocking::Cluster;
+use crate::error::{Error, ErrorKind, Result};
+use crate::remote::Watcher;
+use crate::submission::CheckedCommand;
+
+/// How often a plan is made again, because results that it builds on have gone meanwhile.
+const PLANS: usize = 20;
+
+/// The first data format whose masters and workers know steps.
+const FORMAT: u32 = 5;
+
+/// A flow that has passed all checks that need no cluster.
+#[derive(Debug)]
+pub struct CheckedFlow {
+    /// The flow's folder and name.
+    pub project: Project,
+    graph: Graph,
+    files: NamedFiles,
+    /// Those of the steps that are on, by their positions.
+    templates: BTreeMap<usize, CheckedCommand>,
+    fresh: Vec<String>,
+}
+
+/// What a submission does with the tasks of one step.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct PlannedStep {
+    /// The step's name.
+    pub name: String,
+    /// The tasks that it submits.
+    pub new: u64,
+    /// Those that an earlier run has done.
+    pub reused: u64,
+    /// Those that an earlier run has begun, and that go on.
+    pub continued: u64,
+    /// True if its rows are known only at run time. The numbers then count the tasks whose files give them.
+    pub is_dynamic: bool,
+    /// The first rows that run.
+    pub examples: Vec<String>,
+}
+
+/// # Flows
+impl Cluster {
+    /// Submits the tasks of a flow that no earlier run has done, and ends those that it no longer has.
+    pub fn submit_flow(&self, file: &FlowFile) -> Result<FlowRun> {
+        let mut notes = Notes::default();
+        let (mut run, _) = CheckedFlow::of(file)?.submit(self, &mut notes)?;
+        run.notes = notes;
+        Ok(run)
+    }
+
+    /// Says what [`Cluster::submit_flow`] would do. It imports URLs and software, and changes nothing else.
+    pub fn plan_flow(&self, file: &FlowFile) -> Result<Vec<PlannedStep>> {
+        CheckedFlow::of(file)?.plan(self, &mut Notes::default())
+    }
+}
+
+impl CheckedFlow {
+    /// Reads the file and its sheets, and looks for every local input.
+    pub fn of(file: &FlowFile) -> Result<CheckedFlow> {
+        let graph = Graph::of(FlowSpec::read(file)?)?;
+        let project = Project::open(&graph.flow.folder, graph.flow.name.clone())?;
+        let parts = Parts::of(&graph);
+        let mut files = NamedFiles::default();
+        let mut templates = BTreeMap::new();
+        for (position, step) in graph.steps.iter().enumerate().filter(|(_, step)| step.spec.is_on) {
+            let spec = &step.spec;
+            for row in 0..step.table.rows.len() {
+                parts.of_task(step, row, &mut |text, is_optional| {
+                    files.add(&graph.flow.folder, text, is_optional).map(|()| Vec::new())
+                })?;
+            }
+            let is_read = graph
+                .steps
+                .iter()
+                .flat_map(Step::step_sources)
+                .any(|source| source.step == position);
+            if spec.is_temporary && !is_read {
+                return Err(spec.keys.wrong(
+                    "temporary",
+                    "no step reads this one, so its outputs would only be dropped",
+                ));
+            }
+            let checked = spec.template.clone().name(project.job_name(&spec.name)).check();
+            templates.insert(
+                position,
+                checked.map_err(|error| spec.keys.locate(spec.command_key(), error))?,
+            );
+        }
+        check_paths(&graph)?;
+        for text in &file.fresh {
+            if !graph.steps.iter().any(|step| {
+                (0..step.table.rows.len()).any(|row| step.is_named_by(&graph, row, text))
+            }) {
+                return Err(Error::invalid(format!(
+                    "{text:?} names no step and no row to run afresh"
+                )));
+            }
+        }
+        Ok(CheckedFlow { project, graph, files, templates, fresh: file.fresh.clone() })
+    }
+
+    /// Returns the largest number of CPUs that a step asks for, in thousandths.
+    #[must_use]
+    pub fn most_cpu_milli(&self) -> u32 {
+        let all = self.templates.values().map(|template| template.draft.settings().cpu_milli);
+        all.filter(|milli| *milli != ALL_CPUS).max().unwrap_or(0)
+    }
+
+    /// See [`Cluster::plan_flow`].
+    pub fn plan(&self, cluster: &Cluster, watcher: &mut dyn Watcher) -> Result<Vec<PlannedStep>> {
+        let (planner, _) = self.store(cluster, &cluster.client().rehearsing(), watcher)?;
+        let history = History::load(cluster.client(), &self.project.stored_name())?;
+        Ok(summary(&planner, &planner.decide(read_earlier(cluster, &history, BTreeSet::new())?)?))
+    }
+
+    /// See [`Cluster::submit_flow`].
+    pub fn submit(
+        &self,
+        cluster: &Cluster,
+        watcher: &mut dyn Watcher,
+    ) -> Result<(FlowRun, Vec<PlannedStep>)> {
+        let client = &cluster.client().protecting();
+        if data_format(client)? < FORMAT {
+            return Err(Error::failed(format!("flows need data format {FORMAT}"))
+                .with_hint("upgrade all masters"));
+        }
+        // Of two submissions, the one that has read the files later must be the last.
+        let _lock = self.project.lock("submit")?;
+        let round = client.sweep_round()?;
+        let (planner, templates) = self.store(cluster, client, watcher)?;
+        let mut lost = BTreeSet::new();
+        let mut has_missed_job = false;
+        for _ in 0..PLANS {
+            let mut history = History::load(client, &self.project.stored_name())?;
+            let sent = read_earlier(cluster, &history, lost.clone()).and_then(|earlier| {
+                let run = NewRun::of(client, &planner, planner.decide(earlier)?, &history)?;
+                let Some(prepared) = run.prepare(&templates, &mut lost)? else { return Ok(None) };
+                self.send(&run, prepared, &mut history, round)?;
+                Ok(Some(summary(&planner, &run.tasks)))
+            });
+            match sent {
+                Ok(Some(steps)) => {
+                    for (template, _) in
+                        self.templates.values().zip(&steps).filter(|(_, step)| step.reused > 0)
+                    {
+                        template
+                            .draft
+                            .caveat()
+                            .inspect(|text| watcher.note(Code::NotCompared, text));
+                    }
+                    return Ok((FlowRun::last_of(cluster, &self.project, history)?, steps));
+                }
+                Ok(None) => {}
+                // The last run has just ended, and its temporary jobs have been dropped.
+                Err(error)
+                    if error.kind() == ErrorKind::NotFound
+                        && !std::mem::replace(&mut has_missed_job, true) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(Error::failed("earlier results keep getting lost").with_hint("see: remuda check"))
+    }
+
+    fn store(
+        &self,
+        cluster: &Cluster,
+        client: &Client,
+        watcher: &mut dyn Watcher,
+    ) -> Result<(Planner<'_>, BTreeMap<usize, Submission>)> {
+        // The other notes of a template are about tasks and inputs, which it lacks.
+        let of_templates = self.templates.values().flat_map(|template| template.notes.coded());
+        let notes =
+            of_templates.filter(|(code, _)| [Code::ScriptText, Code::TinyMemory].contains(code));
+        for (code, text) in BTreeSet::from_iter(notes.chain(self.graph.notes.coded())) {
+            watcher.note(code, text);
+        }
+        let stored = CheckedCommand::store_templates(
+            self.templates.values().cloned().collect(),
+            cluster,
+            client,
+            watcher,
+        )?;
+        let templates = BTreeMap::from_iter(self.templates.keys().copied().zip(stored));
+        let mut fingerprints = BTreeMap::new();
+        for (position, template) in &templates {
+            fingerprints.insert(*position, client.fingerprint_of_template(template)?);
+        }
+        let files = self.files.store(cluster, client, watcher)?;
+        Ok((
+            Planner {
+                graph: &self.graph,
+                parts: Parts::of(&self.graph),
+                files,
+                fingerprints,
+                fresh: &self.fresh,
+            },
+            templates,
+        ))
+    }
+
+    /// After each of these steps, a later run finds all that this one has done.
+    fn send(
+        &self,
+        run: &NewRun<'_>,
+        prepared: Vec<PreparedStep>,
+        history: &mut History,
+        round: u64,
+    ) -> Result<()> {
+        let client = run.client;
+        let name = self.project.stored_name();
+        let steps =
+            self.templates.keys().map(|position| run.record(*position)).collect::<Result<_>>()?;
+        let mut record =
+            Run { number: history.runs.first().map_or(1, |last| last.number + 1), steps };
+        // An unchanged flow must not push earlier runs out.
+        if history.runs.first().is_some_and(|last| last.jobs().eq(record.jobs())) {
+            record.number = history.runs.remove(0).number;
+        }
+        history.runs.insert(0, record);
+        history.flow.clone_from(&self.project.flow);
+        history.place = format!("{}:{}", node::machine::host_name(), self.project.folder.display());
+        for (position, job) in &run.jobs {
+            let step = &self.graph.steps[*position];
+            history.jobs.insert(
+                *job,
+                KnownJob { limits: step.limits(), is_temporary: step.spec.is_temporary },
+            );
+        }
+        history.save(client, &name, round)?;
+        let kept = run.tasks.iter().flatten().filter_map(|task| match task.decision {
+            StepDecision::Keep(address) => Some(address),
+            _ => None,
+        });
+        history.cancel(client, &kept.collect())?;
+        for ((position, job), prepared) in run.jobs.iter().zip(prepared) {
+            client.submit_step(prepared, round)?;
+            let mut labels = self.templates[position].draft.labels().clone();
+            let table = &self.graph.steps[*position].table;
+            labels.header = table
+                .positions(Role::Key)
+                .map(|column| table.columns[column].name.clone())
+                .collect();
+            client.label(*job, &labels);
+        }
+        history.trim(client, self.graph.flow.kept_runs)?;
+        if history.forget_unused(client)? {
+            history.save(client, &name, round)?;
+        }
+        Ok(())
+    }
+}
+
+fn summary(planner: &Planner<'_>, tasks: &[Vec<StepTask>]) -> Vec<PlannedStep> {
+    let mut all = Vec::new();
+    for (step, tasks) in planner.graph.steps.iter().zip(tasks).filter(|(step, _)| step.spec.is_on) {
+        let titles = planner.parts.title_columns(&step.table);
+        let is_dynamic = step.piece(0).is_some();
+        let mut planned = PlannedStep {
+            name: step.spec.name.clone(),
+            new: 0,
+            reused: 0,
+            continued: 0,
+            is_dynamic,
+            examples: Vec::new(),
+        };
+        let is_further_piece = |row: &usize| {
+            step.table.positions(Role::Piece).any(|column| &*step.table.rows[*row][column] != "0")
+        };
+        // The pieces of a row count as one task, which is new if any of them is.
+        for row in (0..tasks.len()).filter(|row| !is_further_piece(row)) {
+            let mut pieces =
+                (row + 1..tasks.len()).take_while(is_further_piece).map(|piece| &tasks[piece]);
+            let task =
+                pieces.find(|task| task.decision == StepDecision::Run).unwrap_or(&tasks[row]);
+            match task.decision {
+                StepDecision::Run => planned.new += 1,
+                StepDecision::Keep(_) => planned.continued += 1,
+                StepDecision::Reuse(_) | StepDecision::Omit => planned.reused += 1,
+            }
+            if task.decision == StepDecision::Run
+                && planned.examples.len() < 3
+                && !titles.is_empty()
+            {
+                planned.examples.push(step.table.title(row, &titles));
+            }
+        }
+        all.push(planned);
+    }
+    all
+}

@@ -1,0 +1,134 @@
+//! Selects among the outputs of a flow's task, for the steps that read them and for fetching.
+
+use std::collections::BTreeMap;
+
+use node::pattern::Pattern;
+use proto::flow::{self, REPORT_OUTPUT, Report};
+use proto::segment::{Output, OutputContent};
+use proto::status::OutputKind;
+
+use super::output_paths::output_path;
+use crate::connection::blocking::Client;
+use crate::error::ClientError;
+
+/// The outputs of a done task.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct StepResult {
+    pub report: Report,
+    outputs: Vec<Output>,
+}
+
+/// A file or folder.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutputMatch {
+    pub path: Vec<u8>,
+    /// Their names continue that path. So that of a single file is empty.
+    pub outputs: Vec<Output>,
+}
+
+#[doc(hidden)]
+impl OutputMatch {
+    #[must_use]
+    pub fn file_name(&self) -> &[u8] {
+        self.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default()
+    }
+
+    /// Returns its outputs as if it lay at `path`.
+    pub fn moved_to(&self, path: &[u8]) -> impl Iterator<Item = Output> {
+        self.outputs.iter().map(move |output| {
+            let name = if output.name.is_empty() {
+                path.to_vec()
+            } else {
+                [path, &output.name].join(&b'/')
+            };
+            Output { name, ..output.clone() }
+        })
+    }
+}
+
+#[doc(hidden)]
+impl StepResult {
+    pub fn of(client: &Client, mut outputs: Vec<Output>) -> Result<StepResult, ClientError> {
+        client.expand(&mut outputs)?;
+        let mut report = Report::default();
+        if let Some(position) =
+            outputs.iter().position(|output| output.name == REPORT_OUTPUT.as_bytes())
+        {
+            let bytes = client.read_output(&outputs.remove(position))?;
+            report = flow::decode(&bytes).ok_or(ClientError::OtherAnswer)?;
+        }
+        Ok(StepResult { report, outputs })
+    }
+
+    /// Returns the matches of a pattern, with numbers in their order. The empty pattern gives one folder of all
+    /// files, and a stream matches only its name.
+    #[must_use]
+    pub fn matches(&self, text: &str) -> Vec<OutputMatch> {
+        let files = self.outputs.iter().filter(|output| !output.name.is_empty());
+        match text {
+            "" => return vec![OutputMatch { path: Vec::new(), outputs: files.cloned().collect() }],
+            "stdout" | "stderr" => return vec![self.stream(text)],
+            _ => {}
+        }
+        let pattern = Pattern::new(text);
+        let mut found = BTreeMap::<&[u8], Vec<Output>>::new();
+        for output in files {
+            let name = &output.name;
+            let mut ends =
+                (1..=name.len()).filter(|end| name.get(*end).is_none_or(|byte| *byte == b'/'));
+            if let Some(end) = ends.find(|end| pattern.matches(&name[..*end])) {
+                let inside = name.get(end + 1..).unwrap_or_default().to_vec();
+                found
+                    .entry(&name[..end])
+                    .or_default()
+                    .push(Output { name: inside, ..output.clone() });
+            }
+        }
+        let mut matches = Vec::from_iter(
+            found.into_iter().map(|(path, outputs)| OutputMatch { path: path.to_vec(), outputs }),
+        );
+        matches.sort_by_cached_key(|found| with_padded_numbers(&found.path));
+        matches
+    }
+
+    /// Returns the indexes that the task has made of one of its files.
+    #[must_use]
+    pub fn indexes_of(&self, file: &OutputMatch) -> Vec<OutputMatch> {
+        let paths = flow::index_paths(&file.path);
+        let indexes = self.outputs.iter().filter(|output| paths.contains(&output.name));
+        indexes
+            .map(|index| OutputMatch {
+                path: index.name.clone(),
+                outputs: vec![Output { name: Vec::new(), ..index.clone() }],
+            })
+            .collect()
+    }
+
+    /// An empty stream is not stored.
+    fn stream(&self, name: &str) -> OutputMatch {
+        let stored = self.outputs.iter().find(|output| output_path(output) == name.as_bytes());
+        let file = Output {
+            kind: OutputKind::File,
+            name: Vec::new(),
+            mode: 0o644,
+            is_cut: stored.is_some_and(|stream| stream.is_cut),
+            content: stored
+                .map_or(OutputContent::Packed(Vec::new()), |stream| stream.content.clone()),
+        };
+        OutputMatch { path: name.into(), outputs: vec![file] }
+    }
+}
+
+/// Makes `part2` sort before `part10`.
+fn with_padded_numbers(path: &[u8]) -> Vec<u8> {
+    let mut padded = Vec::new();
+    for run in path.chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit()) {
+        if run[0].is_ascii_digit() {
+            padded.resize(padded.len() + 20_usize.saturating_sub(run.len()), b'0');
+        }
+        padded.extend(run);
+    }
+    padded
+}

@@ -1,0 +1,187 @@
+//! What a client tells the workers about a step of a flow, and what its tasks tell their readers. Since format 5.
+//!
+//! See `docs/internals/decisions/tasks/flows.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{FileId, JobId};
+
+/// The input that keeps a step's plan and files from garbage collection. Tasks do not see it.
+pub const KEEPING_INPUT: &str = ".step";
+
+/// The output with a task's [`Report`], unless that is the default one.
+pub const REPORT_OUTPUT: &str = ".step";
+
+/// The folder with a task's inputs, from its working folder.
+pub const INPUTS_FOLDER: &str = "inputs";
+
+/// The endings of the files that programs look for beside a file.
+const INDEX_ENDINGS: [&str; 13] =
+    ["bai", "csi", "crai", "tbi", "fai", "gzi", "idx", "dict", "amb", "ann", "bwt", "pac", "sa"];
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct StepPlan {
+    pub name: String,
+    pub rules: StepRules,
+    /// The encoded [`TaskPlan`] of each task. It is empty for one that has an earlier result.
+    pub tasks: Vec<Vec<u8>>,
+}
+
+/// What the tasks of a step share. All of it counts for reuse.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct StepRules {
+    pub inputs: Vec<InputRule>,
+    /// The exit codes by which a task skips its row.
+    pub skip_codes: Vec<i32>,
+    /// Those of the job's patterns that need no match.
+    pub optional_outputs: Vec<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct InputRule {
+    pub name: String,
+    pub kind: InputKind,
+    /// True if the task also runs without it.
+    pub is_optional: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum InputKind {
+    Single,
+    List,
+    /// Only the outcome of other tasks counts.
+    Gate,
+    /// The task takes the file with the number [`TaskPlan::piece`].
+    Piece {
+        most: u32,
+    },
+    /// A file of the project, which the task sees at the input's name.
+    Included,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct TaskPlan {
+    /// Its row, for people.
+    pub title: String,
+    /// The columns and variables that reach it.
+    pub values: BTreeMap<String, String>,
+    /// Set if it has the columns of a file that is known only at run time.
+    pub piece: Option<u32>,
+    /// One list for each [`InputRule`].
+    pub inputs: Vec<Vec<Part<TaskAddress>>>,
+}
+
+/// What an input has of one row. `T` names a task.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Part<T> {
+    /// The folder below [`INPUTS_FOLDER`], which may be empty.
+    pub folder: String,
+    /// The task that must have succeeded.
+    pub task: Option<T>,
+    /// True if a failure of that task only skips its row.
+    pub skips_failure: bool,
+    pub content: Content,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Content {
+    Nothing,
+    /// A file or folder, and then its indexes.
+    Files(Vec<StoredFile>),
+    /// An empty pattern takes all outputs of the task, as a folder.
+    Outputs {
+        pattern: String,
+        values: BTreeMap<String, String>,
+        is_optional: bool,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TaskAddress {
+    pub job: JobId,
+    pub task: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StoredFile {
+    pub name: Vec<u8>,
+    pub mode: u16,
+    pub file: FileId,
+    pub length: u64,
+    pub is_tree: bool,
+}
+
+/// What the masters' "done" does not tell.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub outcome: Outcome,
+    /// The columns that are known only at run time.
+    pub values: BTreeMap<String, String>,
+    /// The names of the files that have made its row.
+    pub pieces: Vec<String>,
+    /// The skips in this task and in all before it. They outlast the job of a temporary step.
+    pub skips: BTreeSet<Skip>,
+    /// True if it builds on a failure, and so is never reused.
+    pub lacks_failed: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    #[default]
+    Ran,
+    Skipped {
+        reason: String,
+    },
+    /// An earlier step has skipped its row.
+    LeftOut,
+    /// An earlier step has made fewer files than it might have.
+    Unused,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Skip {
+    pub step: String,
+    pub row: String,
+    pub reason: String,
+}
+
+impl<T> Part<T> {
+    /// Names its task in another way.
+    pub fn with_task<U>(self, convert: impl FnOnce(T) -> U) -> Part<U> {
+        let Part { folder, task, skips_failure, content } = self;
+        Part { folder, task: task.map(convert), skips_failure, content }
+    }
+}
+
+impl Report {
+    /// Adds the files that have made a task's row to a name for that row.
+    #[must_use]
+    pub fn with_pieces(&self, name: &str, separator: &str) -> String {
+        let parts = [name].into_iter().chain(self.pieces.iter().map(String::as_str));
+        Vec::from_iter(parts.filter(|part| !part.is_empty())).join(separator)
+    }
+}
+
+/// Returns the paths that an index of this file may have, such as `a.bam.bai` and `a.bai`.
+#[must_use]
+pub fn index_paths(path: &[u8]) -> Vec<Vec<u8>> {
+    let with = |stem: &[u8], ending: &str| [stem, b".", ending.as_bytes()].concat();
+    let mut paths = Vec::from(INDEX_ENDINGS.map(|ending| with(path, ending)));
+    for (own, ending) in [(".bam", "bai"), (".cram", "crai"), (".fa", "dict"), (".fasta", "dict")] {
+        paths.extend(path.strip_suffix(own.as_bytes()).map(|stem| with(stem, ending)));
+    }
+    paths
+}
+
+#[must_use]
+pub fn encode(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_stdvec(value).expect("the parts of a flow have an encoding")
+}
+
+#[must_use]
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    postcard::from_bytes(bytes).ok()
+}

@@ -1,0 +1,248 @@
+"""Edits random flows, kills their client and nodes, and compares files and executions with a model.
+
+The model knows a task by a text of all that has led to it. FLOW_SEEDS asks for more flows.
+"""
+
+import dataclasses
+import json
+import os
+import random
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+import remuda
+
+PROGRAM = Path(sys.executable).with_name("remuda")
+SHAPES = ["temporary", "optional", "product", "filter", "pieces", "pair", "group"]
+
+
+@dataclasses.dataclass
+class Task:
+    row: dict
+    recipe: str
+    # None if the row is skipped.
+    text: object
+    reads: list = dataclasses.field(default_factory=list)
+    # What its programs write into the log.
+    lines: list = dataclasses.field(default_factory=list)
+    is_temporary: bool = False
+
+
+class Model:
+    def __init__(self, seed, folder):
+        self.draw = random.Random(seed)
+        self.folder = folder
+        self.shapes = self.draw.sample(SHAPES, len(SHAPES))
+        self.versions = dict.fromkeys([*SHAPES, "read", "report"], 0)
+        self.is_on = True
+        self.lanes = {("a", "1"): "first\n", ("b c", "1"): "bad\n", ("a", "2"): "second\n"}
+        self.edit_count = 0
+        self.known = set()
+
+    def edit(self):
+        self.edit_count += 1
+        text = f"{self.draw.choice(['good', 'good', 'bad'])} {self.edit_count}\n"
+        lane = self.draw.choice([it for it in self.lanes if it[0] != "a"])
+        kind = self.draw.choice(["lane", "sample", "content", "order", "command", "switch", "none"])
+        if kind == "lane":
+            self.lanes[lane[0], f"x{self.edit_count}"] = text
+        elif kind == "sample":
+            self.lanes = {(f"s{self.edit_count}", "1"): text, **self.lanes}
+        elif kind == "content":
+            self.lanes[lane] = text
+        elif kind == "order":
+            self.lanes = dict(self.draw.sample(list(self.lanes.items()), len(self.lanes)))
+        elif kind == "command":
+            self.versions[self.draw.choice(list(self.versions))] += 1
+        elif kind == "switch":
+            self.is_on = not self.is_on
+        return kind
+
+    def write(self):
+        """Each time, the files move, and the sheet gets another unused column."""
+        data = self.folder / f"data{self.edit_count}"
+        data.mkdir()
+        sheet = [f"note{self.edit_count},sample,lane,reads"]
+        files = []
+        for (sample, lane), text in self.lanes.items():
+            (data / f"{sample}{lane}").write_text(text)
+            sheet.append(f"{self.draw.random()},{sample},{lane},{data.name}/{sample}{lane}")
+            files.append(Task({"sample": sample, "lane": lane}, text, text))
+        (self.folder / "sheet.csv").write_text("\r\n".join(sheet))
+        self.text = 'flow = "random"\nkeep-runs = 100\nvars = { on = true }\n'
+        self.tasks = []
+        tasks = self.step(
+            "read", [(it.row, [it]) for it in files], table="sheet.csv", input="in={reads}"
+        )
+        last = "read"
+        for shape in self.shapes:
+            tasks = self.add_shape(shape, last, tasks)
+            last = shape
+        keys = {"input": f"in=job:{last}/stdout", "get": "stdout=out/report"}
+        (self.report,) = self.step("report", [({}, tasks)], "cat {inputs:in}", **keys)
+        (self.folder / "flow.toml").write_text(self.text)
+
+    def add_text(self, name, columns, code, **keys):
+        title = " ".join([name, *(f"{{{it}}}" for it in columns)])
+        keys |= {"name": name, "shell": f"echo {title} >>{self.folder}/log; {code}"}
+        self.text += "[[job]]\n" + "".join(
+            f"{key} = {json.dumps(it)}\n" for key, it in keys.items()
+        )
+
+    def step(self, name, rows, code="cat {input:in}", /, **keys):
+        head = f"{name}{self.versions[name]}"
+        self.add_text(name, rows[0][0], f"echo {head}; {code}", **keys)
+        tasks = []
+        for row, reads in rows:
+            texts = [it.text for it in reads if it.text is not None]
+            runs = len(texts) == len(reads) if name == "pair" else bool(texts)
+            recipe = f"{head}{row}({','.join(it.recipe for it in reads)})"
+            text = f"{head}\n{''.join(texts)}" if runs else None
+            lines = [" ".join([name, *row.values()])] * runs
+            tasks.append(Task(row, recipe, text, reads, lines, name == "temporary"))
+        self.tasks += tasks
+        return tasks
+
+    def add_shape(self, shape, last, before):
+        keys = {"rows": last, "input": f"in=job:{last}/stdout"}
+        rows = [(it.row, [it]) for it in before]
+        if shape == "temporary":
+            return self.step(shape, rows, temporary=True, **keys)
+        if shape == "optional":
+            tasks = self.step(shape, rows, when="{var:on}", **keys, **{"otherwise.stdout": "in"})
+            if self.is_on:
+                return tasks
+            del self.tasks[-len(tasks) :]
+            return before
+        if shape == "product":
+            rows = [(row | {"n": n}, reads) for row, reads in rows for n in "12"]
+            return self.step(shape, rows, param="n=1..2", **keys)
+        if shape == "filter":
+            code = "! grep -q bad {input:in} || exit 77; cat {input:in}"
+            tasks = self.step(shape, rows, code, skip_on=77, **keys)
+            for task in tasks:
+                task.text = None if "bad" in (task.text or "") else task.text
+            return tasks
+        if shape == "pair":
+            normal = {"sample": "a", "lane": "1", "n": "1"}
+            (other,) = (it for it in before if it.row.items() <= normal.items())
+            wanted = ",".join(map("=".join, other.row.items()))
+            keys["input"] = [keys["input"], f"other=job:{last}[{wanted}]/stdout"]
+            rows = [(row, [*reads, other]) for row, reads in rows]
+            return self.step(shape, rows, "cat {input:in} {input:other}", **keys)
+        if shape == "group":
+            samples = dict.fromkeys(it.row["sample"] for it in before)
+            rows = [
+                ({"sample": it}, [own for own in before if own.row["sample"] == it])
+                for it in samples
+            ]
+            return self.step(shape, rows, "cat {inputs:in}", group_by="sample", **keys)
+        return self.add_pieces(before, keys)
+
+    def add_pieces(self, before, keys):
+        columns = list(before[0].row)
+        self.add_text("split", columns, "split -l 20 -d {input:in} p", output="p*", **keys)
+        self.add_text(
+            "each", [*columns, "part"], "cat {file}", each_file="job:split/p{part}", up_to=12
+        )
+        rows = []
+        for old in before:
+            title = " ".join(old.row.values())
+            count = -(-(old.text or "").count("\n") // 20)
+            lines = [f"split {title}"] * bool(count) + [
+                f"each {title} {it:02}" for it in range(count)
+            ]
+            self.tasks.append(Task(old.row, f"split({old.recipe})", old.text, [old], lines))
+            rows.append((old.row, self.tasks[-1:]))
+        keys = {"rows": "each", "group_by": columns, "input": "in=job:each/stdout"}
+        return self.step("pieces", rows, "cat {inputs:in}", **keys)
+
+    def predict(self):
+        needed = {it.recipe for it in self.tasks} - self.known
+        remade = set()
+        for _ in self.tasks:
+            for task in self.tasks:
+                if any(it.recipe in needed for it in [task, *task.reads]):
+                    remade |= {it.recipe for it in task.reads if it.is_temporary}
+                    needed |= {task.recipe, *remade}
+        self.known = {it for it in self.known if not any(recipe in it for recipe in remade)}
+        self.known |= needed
+        return sorted(line for it in self.tasks if it.recipe in needed for line in it.lines)
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("FLOW_SEEDS", "2"))))
+@pytest.mark.timeout(600)
+def test_exactly_the_predicted_tasks_run(seed, tmp_path):
+    def run(*words):
+        done = subprocess.run(
+            [PROGRAM, *words], cwd=tmp_path, capture_output=True, text=True, timeout=200
+        )
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def temporary_jobs():
+        jobs = json.loads(run("jobs", "--json", *flow[2:]))
+        return [job["job"] for job in jobs if job["name"] == "random.temporary"]
+
+    model = Model(seed, tmp_path)
+    flow = ["--file", "flow.toml", "--cluster", tmp_path / ".remuda"]
+    run(
+        "dev", "--detach", "--masters=1", "--balancers=1", "--storage=1", "--workers=1", "--slots=4"
+    )
+    try:
+        for victim in [
+            None,
+            "client",
+            None,
+            model.draw.choice(["master", "worker", "storage", "balancer"]),
+            "client",
+            None,
+        ]:
+            print(model.shapes, model.edit(), model.edit(), victim)
+            model.write()
+            (tmp_path / "log").write_text("")
+            shutil.rmtree(tmp_path / "out", ignore_errors=True)
+            submit = ["submit", *flow, "--set", f"on={model.is_on}"]
+            if victim == "client":
+                with subprocess.Popen([PROGRAM, *submit, "--wait"], cwd=tmp_path) as client:
+                    time.sleep(model.draw.random() / 2)
+                    client.kill()
+            run(*submit)
+            for node in json.loads(run("dev", "status", "--json")):
+                if node["tier"] == victim:
+                    os.kill(node["pid"], signal.SIGKILL)
+            run("wait", *flow)
+            run("get", *flow)
+            assert (tmp_path / "out/report").read_text() == model.report.text
+            lines = (tmp_path / "log").read_text().splitlines()
+            # The death of a node may cost attempts.
+            assert sorted(lines if victim in (None, "client") else set(lines)) == model.predict()
+            # The masters drop jobs only once a minute, and the model needs these gone.
+            for job in temporary_jobs():
+                subprocess.run([PROGRAM, "forget", job, *flow[2:]], timeout=200)
+            assert not temporary_jobs()
+    finally:
+        run("dev", "stop")
+
+
+def test_python_submits_waits_and_fetches(client, tmp_path):
+    file = tmp_path / "flow.toml"
+    file.write_text(
+        'flow = "py"\nvars = { good = false }\n[[job]]\nname = "one"\nparam = "n=1,2"\n'
+        'shell = "{var:good}; echo {n}"\nget = "stdout={n}.txt"\n'
+    )
+    first = client.submit_flow(file)
+    with pytest.raises(remuda.ClusterError, match="one n=1: exit code 1"):
+        first.wait(60)
+    assert client.submit_flow(file, {"good": True}, fresh="one").wait(60)["steps"][0]["done"] == 2
+    with pytest.raises(remuda.RemudaError, match="newer run"):
+        first.fetch()
+    client.flow_run(file).fetch()
+    assert (tmp_path / "2.txt").read_text() == "2\n"
+    client.flow_run(file).forget()

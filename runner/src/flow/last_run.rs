@@ -1,0 +1,219 @@
+//! Follows the last run of a flow, on a cluster or on the project's own servers.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use client::internal::Code;
+use client::logic::jobs::RingOrder;
+use launch::private::{OwnWorker, Servers};
+use node::clock::Clock;
+use node::stop::Stop;
+use node::text::quoted;
+use proto::ids::JobId;
+use proto::status::RingAction;
+use proto::time::Duration;
+use remuda::blocking::{Cluster, FlowRun};
+use remuda::flags::ClusterArgs;
+use remuda::flows::{CheckedFlow, Project};
+use remuda::view::JobState;
+use remuda::{ErrorKind, FlowStatus};
+use terminal::connect;
+use terminal::download::guard_download;
+use terminal::failure::{Context, Failure};
+use terminal::lookout::Lookout;
+use terminal::output::progress::{Progress, RemoteBar};
+use terminal::output::{self, json};
+
+use super::report;
+use crate::site::cluster_name;
+
+/// The ending of the file that exists while the last run is one on this machine.
+const LOCAL: &str = "local";
+
+/// The longest delay in noticing Ctrl-C.
+const PAUSE: Duration = Duration::from_millis(100);
+
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub struct LastRun {
+    run: FlowRun,
+    cluster: Cluster,
+    /// The flow's file, as the user would type it.
+    file: String,
+    /// It must stop before the servers are released.
+    pub(super) worker: Option<OwnWorker>,
+    pub(super) servers: Option<Servers>,
+}
+
+impl LastRun {
+    pub fn find(path: &Path, place: &ClusterArgs) -> Result<LastRun, Failure> {
+        let project = Project::of_file(path)?;
+        let is_local =
+            cluster_name(place.cluster.clone()).is_none() && project.state_file(LOCAL).exists();
+        let servers =
+            is_local.then(|| Servers::join_for_flows(project.local_cluster())).transpose()?;
+        let cluster = match &servers {
+            Some(servers) => Cluster::at(servers.addresses.clone())?,
+            None => connect::cluster(place)?,
+        };
+        Ok(LastRun {
+            run: cluster.flow_run(path)?,
+            cluster,
+            file: quoted(&path.to_string_lossy()),
+            worker: None,
+            servers,
+        })
+    }
+
+    /// Frees the flow's rows, which a long wait does not need.
+    pub(super) fn submit(
+        flow: CheckedFlow,
+        path: &Path,
+        cluster: Cluster,
+        servers: Option<Servers>,
+    ) -> Result<LastRun, Failure> {
+        let mark = flow.project.state_file(LOCAL);
+        let marked = match &servers {
+            Some(_) => std::fs::write(&mark, ""),
+            None if mark.exists() => std::fs::remove_file(&mark),
+            None => Ok(()),
+        };
+        marked.context(|| format!("change {}", mark.display()))?;
+        let (run, steps) = flow.submit(&cluster, &mut RemoteBar::default())?;
+        drop(flow);
+        output::notes(Code::Reused, steps.iter().map(report::planned));
+        Ok(LastRun { run, cluster, file: quoted(&path.to_string_lossy()), worker: None, servers })
+    }
+
+    pub fn print_status(&self, as_json: bool) -> Result<(), Failure> {
+        let status = self.run.status()?;
+        if as_json { json::print(&status) } else { output::print(&report::status(&status)) }
+    }
+
+    pub fn cancel(&self, as_json: bool) -> Result<(), Failure> {
+        self.run.cancel()?;
+        self.print_status(as_json)
+    }
+
+    pub fn forget(&self, only_older: bool) -> Result<(), Failure> {
+        if only_older { self.run.forget_older() } else { self.run.forget() }?;
+        self.sweep();
+        Ok(())
+    }
+
+    /// Fetches the files of the done tasks. Fails unless those are all.
+    pub fn fetch(&self, overwrites: bool) -> Result<(), Failure> {
+        guard_download()?;
+        let status = self.run.status()?;
+        let fetched = self.run.fetch_with_codes(overwrites).map(|notes| output::all_notes(&notes));
+        let failures =
+            fetched.err().map(Failure::from).into_iter().chain(self.judge(&status).err());
+        Failure::last_of(failures.collect())
+    }
+
+    pub fn wait(&mut self) -> Result<(), Failure> {
+        self.follow(false)?;
+        self.judge(&self.run.status()?)
+    }
+
+    /// Waits and fetches.
+    pub(super) fn finish(&mut self, stops_at_signal: bool) -> Result<(), Failure> {
+        self.follow(stops_at_signal)?;
+        self.worker = None;
+        let fetched = self.fetch(false);
+        self.sweep();
+        fetched
+    }
+
+    /// The project's servers mostly end before their first hourly garbage collection.
+    fn sweep(&self) {
+        if self.servers.is_some() {
+            // One may be running already, and the next run asks again.
+            _ = self.cluster.client().change_ring(RingOrder::new(RingAction::Sweep, None));
+        }
+    }
+
+    fn judge(&self, status: &FlowStatus) -> Result<(), Failure> {
+        output::notes(Code::Skipped, report::skipped(status));
+        let file = &self.file;
+        match status.state {
+            JobState::Done => Ok(()),
+            JobState::Failed => {
+                let place = self.servers.as_ref().map(|servers| {
+                    format!(" --cluster {}", quoted(&servers.folder.to_string_lossy()))
+                });
+                let task = status.failed[0].task.as_deref().unwrap_or_default();
+                Err(Failure::failed(report::failure(&self.cluster, status)).hint(format!(
+                    "see all rows: remuda status --file {file}\n      see what it printed: remuda logs {task}{}\n      the next run keeps all that is done",
+                    place.unwrap_or_default()
+                )))
+            }
+            state => Err(Failure::failed(format!("the flow {} is {state}", status.flow))
+                .hint(format!("see: remuda status --file {file}"))),
+        }
+    }
+
+    /// Shows the progress until all steps have ended. It outlasts an outage of the masters.
+    fn follow(&mut self, stops_at_signal: bool) -> Result<(), Failure> {
+        let stop = Stop::on_signals().context(|| "watch for signals".into())?;
+        let reader = self.run.reader()?;
+        let clock = Clock::start();
+        let progress = Progress::text();
+        let mut lookout = Lookout::new(clock.now());
+        let mut look_due = clock.now() + LOOK_INTERVAL;
+        let mut ended_steps = BTreeSet::new();
+        while !stop.is_requested() {
+            if let (Some(servers), Some(worker)) = (&self.servers, &mut self.worker)
+                && !servers.check().and_then(|()| worker.has_joined(self.cluster.client()))?
+            {
+                lookout = Lookout::new(clock.now());
+            }
+            if unless_away(self.run.has_ended_within(PAUSE.to_std()))? == Some(true) {
+                return Ok(self.run.check_is_last()?);
+            }
+            if clock.now() < look_due {
+                continue;
+            }
+            let Some(status) = unless_away(reader.status(false))? else { continue };
+            look_due = clock.now() + LOOK_INTERVAL;
+            progress.show_text(report::steps(&status));
+            for step in status.steps.iter().filter(|step| step.has_ended && !progress.is_visible())
+            {
+                if ended_steps.insert(step.name.clone()) {
+                    output::note(Code::Progress, &format!("{} has ended", step.name));
+                }
+            }
+            let Some(job) =
+                status.steps.iter().find(|step| !step.has_ended).and_then(|step| step.jobs.last())
+            else {
+                continue;
+            };
+            for finding in lookout.look(clock.now(), &self.cluster, JobId(job.as_u128())) {
+                progress.show_text(String::new());
+                output::note(finding.code, &finding.text);
+            }
+        }
+        drop(progress);
+        let file = &self.file;
+        if !stops_at_signal {
+            output::note(
+                Code::Continues,
+                &format!("the flow continues; wait again: remuda wait --file {file}"),
+            );
+        } else if self.worker.take().is_none() {
+            // On this machine, the tasks wait for the next run instead, and keep their checkpoints.
+            self.run
+                .cancel()
+                .map_err(|error| Failure::from(error).within("the flow is not cancelled"))?;
+        }
+        Err(Failure::interrupted(&stop))
+    }
+}
+
+fn unless_away<T>(result: remuda::Result<T>) -> remuda::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::Unreachable => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,183 @@
+//! Tests flows from the command line. `python/tests/test_flows.py` compares random ones with a model.
+
+use crate::support::cluster::Cluster;
+
+/// `step` appends one to the file, and `flow` runs it. The errors of that go to the file `said`.
+const FUNCTIONS: &str = r#"export REMUDA_CLUSTER=$PWD/.remuda; top=$PWD; mkdir project; cd project
+begin() { printf '%s\n' 'flow = "f"' "$@" >f.toml; }
+step() { printf '%s\n' '[[job]]' "name = '$1'" "shell = '''$2'''" "${@:3}" >>f.toml; }
+flow() { remuda run --file f.toml "$@" 2>said || echo "exit $?"; cat said >&2; }
+new() { remuda run --file f.toml --dry-run "$@" | grep -o '^.* to run' | xargs; }
+begin
+"#;
+
+#[track_caller]
+fn prints(script: &str, wanted: &str) {
+    Cluster::small().prints(&format!("{FUNCTIONS}{script}"), wanted);
+}
+
+#[test]
+fn inputs_have_their_names_and_indexes_with_and_without_a_mount() {
+    let script = r#"mkdir t n scripts; for d in t n; do seq 99999 >$d/x.bam; echo $d >$d/x.bam.bai; done
+        printf '#!/bin/sh\nfind inputs/ -type f | sort\n' >scripts/list; chmod +x scripts/list
+        printf 'sample,index\r\nt,AC\r\nn,GT\r\n' >s.csv
+        step copy 'ln -s {input:bam} all.bam' 'table = "s.csv"' 'input = "bam={sample}/x.bam"' 'output = "*"'
+        step index 'echo {sample} >all.bam.csi' 'rows = "copy"' 'output = "*.csi"'
+        step look 'scripts/list; cat {input:a}.bai {input:t}.csi; wc -l <{input:t}' 'get = "stdout=seen"' \
+            'input = ["a=n/x.bam", "b=t/x.bam", "t=job:copy[sample=t]/*", "i=job:index/*.csi"]'
+        flow; sed s,inputs/,, seen | xargs"#;
+    for way in ["auto", "materialise"] {
+        Cluster::start(&["--masters=1", "--storage=1", "--workers=1", "--inputs", way]).prints(
+            &format!("{FUNCTIONS}{script}"),
+            "a/x.bam a/x.bam.bai b/x.bam b/x.bam.bai n/all.bam.csi t/all.bam t/all.bam.csi n t 99999\n",
+        );
+    }
+}
+
+#[test]
+fn a_failure_blocks_its_readers_unless_it_skips_the_row() {
+    prints(
+        r#"steps() {
+            begin; step make "[ {s} = b -a ! -e $top/ok ] || echo {s} >o" 'param = "s=a,b,c"' 'output = "o"' "$1"
+            step copy 'cat {input:o}' 'rows = "make"' 'input = "job:make/o"' 'get = "stdout=out/{s}"'
+            step all 'cat {inputs:o}' 'input = "o=job:copy/stdout"' 'get = "stdout=out/all"'
+        }
+        steps; flow; ls out | xargs; grep -c 'make s=b.*has not made its output o' said
+        steps 'skip-on = "failure"'; new; flow; xargs <out/all
+        touch $top/ok; job=$(remuda status --file f.toml | awk '$1 == "make" { print $NF; exit }')
+        remuda retry $job --failed >&2; remuda wait $job; remuda wait --file f.toml || echo incomplete
+        new; flow; xargs <out/all
+        step pipe 'false | true; true'; flow"#,
+        "exit 1\na c\n1\nmake: 1 to run copy: 1 to run all: 1 to run\nexit 1\na c\nincomplete\ncopy: 1 to run all: 1 to run\na b c\nexit 1\n",
+    );
+}
+
+#[test]
+fn a_new_run_keeps_equal_running_tasks_and_ends_the_rest() {
+    prints(
+        r#"steps() {
+            begin; step slow "echo {s} >>$top/log; until [ -e $top/go ]; do sleep 0.1; done; echo {s}" "param = 's=$1'" "mem = '$2'"
+            step all 'cat {inputs:o}' 'input = "o=job:slow/stdout"' 'get = "stdout=all"'
+        }
+        await() { until grep -qs $1 $top/log; do sleep 0.1; done; }
+        steps a,b 900T; remuda submit --file f.toml
+        steps a,b 50M; flow >first & await a; await b
+        steps c,a 60M; remuda submit --file f.toml; await c; touch $top/go; wait; cat first; grep -c 'newer run' said
+        remuda wait --file f.toml; remuda get --file f.toml; xargs <all; sort $top/log | xargs; new
+        remuda jobs --unfinished --json | tr -d ' \n'"#,
+        "exit 1\n1\nc a\na b c\n\n[]",
+    );
+}
+
+#[test]
+fn a_copy_has_runs_of_its_own_and_a_moved_project_keeps_them() {
+    prints(
+        r#"step one 'date +%N; echo {s}' 'param = "s=a,b"' 'get = "stdout={s}"'; flow; cp a first
+        cd ..; cp -a project copy; mv project moved; cd copy
+        for verb in status wait get cancel forget; do remuda $verb --file f.toml 2>&1 | grep -c 'has no run'; done | xargs
+        flow; cmp -s a first || echo other
+        cd ../moved; sed -i s/one/renamed/ f.toml; new; flow; cmp a first
+        echo mine >b; flow --fresh renamed; cat b; cmp -s a first || echo fresh
+        remuda get --file f.toml --overwrite; tail -1 b; new --fresh b; new --fresh s=a --fresh b"#,
+        "1 1 1 1 1\nother\n\nexit 1\nmine\nfresh\nb\nrenamed: 1 to run\nrenamed: 2 to run\n",
+    );
+}
+
+#[test]
+fn temporary_outputs_stay_for_a_failed_reader_and_then_go_without_a_client() {
+    prints(
+        r#"step big 'seq {n} 200000 >o; [ {n} != 2 ] || exit 9' 'param = "n=1..3"' 'output = "o"' 'temporary = true' 'skip-on = 9'
+        step quick 'wc -l {inputs:o}' 'input = "job:big/o"'
+        step sum "test -e $top/ok; cat {inputs:o} | wc -l" 'input = "job:big/o"' 'get = "stdout=sum"'
+        flow; remuda ring sweep --wait >&2; new; touch $top/ok; remuda submit --file f.toml
+        while remuda jobs | grep f.big >&2; do sleep 0.1; done
+        remuda ring sweep --wait >&2; remuda check >&2; new; flow; cat sum; grep -o 'big has.*' said; new --fresh quick"#,
+        "exit 1\nsum: 1 to run\n\n399998\nbig has skipped n=2: exit code 9\nbig: 3 to run quick: 1 to run sum: 1 to run\n",
+    );
+}
+
+#[test]
+fn folders_of_any_size_are_inputs() {
+    prints(
+        r#"mkdir -p small/deep large; echo one >small/deep/x; touch large/a-long-name-for-a-file-{1..2000}
+        step look 'cat {input:a}/deep/x; ls {input:b}/ | wc -l' 'input = ["a=small", "b=large"]' 'get = "stdout=seen"'
+        flow; cat seen; new; echo two >small/deep/x; flow; cat seen"#,
+        "one\n2000\n\ntwo\n2000\n",
+    );
+}
+
+#[test]
+fn broken_runs_push_out_no_results() {
+    prints(
+        r#"begin 'keep-runs = 1' 'vars.n = 0'; step one 'test {var:n} -gt 0'; count() { remuda jobs | grep -c f.one || true; }
+        for n in 1 2 2 2 -1 -2 3; do flow --set n=$n; done; new --set n=2; new --set n=1; count
+        remuda forget --file f.toml --older; count; remuda forget --file f.toml; count; remuda ls | grep -c flow || true"#,
+        "exit 1\nexit 1\n\none: 1 to run\n4\n1\n0\n0\n",
+    );
+}
+
+#[test]
+fn pieces_are_rows_up_to_their_bound() {
+    prints(
+        r#"begin 'vars.most = 10'; step split 'for n in $(seq 11); do echo $n >part$n.txt; done' 'output = "part*"'
+        step each 'echo {n}=$(cat {file})' 'each-file = "job:split/part{n}.txt"' 'up-to = "{var:most}"'
+        step next 'cat {input:i}' 'rows = "each"' 'input = "i=job:each/stdout"' 'get = "stdout=out/{stem}"'
+        step all 'cat {inputs:i} | tail -3' 'input = "i=job:next/stdout"' 'get = "stdout=all"'
+        flow; grep -o '11 files match' said; flow --set most=40; xargs <all; cat out/part2
+        remuda status --file f.toml | awk '$1 == "next" { print $2, $3 }'"#,
+        "exit 1\n11 files match\n9=9 10=10 11=11\n2=2\n11 11\n",
+    );
+}
+
+#[test]
+fn rows_take_branches_and_groups_take_local_files() {
+    prints(
+        r#"touch a_1.fq a_2.fq "b'; x_1.fq"; begin 'vars.tool = "x"'
+        step sort 'set -- {inputs:file}; echo {s} >n$#' 'each-file = "{s}_{lane}.fq"' 'group-by = "s"' 'optional-output = ["n1", "n2"]'
+        for n in 1 2; do step of$n "echo $n \$(cat {input:n$n})" 'rows = "sort"' "input = 'job:sort/n$n'"; done
+        step off 'echo never' 'when = { tool = "y" }'
+        step all 'cat {inputs:a} {inputs:b} {inputs:c} >a.txt; touch b.txt c.log' 'output = ["*.txt", "c.log"]' 'get = "*.txt=out/"' \
+            'optional-input = ["a=job:of1/stdout", "b=job:of2/stdout", "c=job:off/stdout"]'
+        flow; ls out | xargs; cat out/a.txt"#,
+        "a.txt b.txt\n1 b'; x\n2 a\n",
+    );
+}
+
+#[test]
+fn mistakes_are_refused_with_their_lines() {
+    prints(
+        r#"printf 's,file\na,f.toml\nb,\n' >s.csv; printf 's\nz\n' >t.csv
+        try() { begin; step one true 'table = "s.csv"'; step two "$@"; flow >&2; grep -o 'line [0-9]*' said | cut -c6-; }
+        {
+            for key in 'input = "job:onee"' 'outputs = "x"' 'wen = false' 'mem = "much"' 'when = "{var:no}"' 'temporary = true'; do try true "$key"; done
+            try 'echo {nothing}'; try 'cat {input:x}' 'input = "x=job:one/stdout"'
+            try true 'rows = "one"' 'input = "x={file}"'; try true 'rows = "one"' 'get = "stdout=same"'
+            try true 'table = "t.csv"' 'input = "job:one"'; try true 'table = "t.csv"' 'input = "job:one[s]"'
+        } | xargs; remuda jobs --json | tr -d ' \n'"#,
+        "9 9 9 9 9 9 8 9 10 10 10 10\n[]",
+    );
+}
+
+#[test]
+fn a_local_run_has_the_path_and_keeps_its_results_when_its_servers_end() {
+    let script = r#"unset REMUDA_CLUSTER; export REMUDA_RUN_IDLE=0
+        await_end() { flock .remuda-flows/local-*/cluster/lock true; }; trap await_end EXIT
+        mkdir $top/bin; cp /bin/date $top/bin/mine; PATH=$top/bin:$PATH
+        step one 'mine +%N; touch litter' 'get = "stdout=out"' 'cpus = 64'; flow; mv out first; await_end
+        cd ..; mv project moved; cd moved; step two true; flow; cmp out first; ls | xargs
+        remuda status --file f.toml | sed -n 1p"#;
+    Cluster::home()
+        .prints(&format!("{FUNCTIONS}{script}"), "f.toml first out said\nflow f, run 2: done\n");
+}
+
+#[test]
+fn a_step_of_another_job_file_keeps_its_own_reuse() {
+    prints(
+        r#"remuda submit --name outside -- true >&2; printf 'index,file\nAC,\n' >s.csv
+        printf '%s\n' '[[job]]' 'name = "a"' 'reuse = false' 'when = false' 'after = ["outside"]' 'command = ["true"]' \
+            '[[job]]' 'name = "b"' 'table = "s.csv"' 'input = ["x={file}"]' 'command = ["true"]' >f.toml
+        for run in 1 2; do remuda submit --file f.toml --reuse=rows --wait 2>said; done | sort -u | wc -l
+        grep -c 'none of these jobs\|means nothing\|name no file' said"#,
+        "3\n3\n",
+    );
+}

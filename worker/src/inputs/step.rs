@@ -1,0 +1,272 @@
+//! Finds what a task of a flow reads, and decides whether it runs at all.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use client::internal::{OutputMatch, StepResult};
+use client::{Client, ClientError, ResultReader};
+use node::placeholders::{Values, capture, fill_pattern, names};
+use parking_lot::Mutex;
+use proto::flow::{
+    self, Content, InputKind, InputRule, Outcome, Part, Report, StepPlan, StoredFile, TaskAddress,
+    TaskPlan,
+};
+use proto::ids::{FileId, JobId, TaskIndex};
+use proto::segment::{Output, OutputContent, TREE_OUTPUT};
+use proto::status::{Cause, OutputKind, TaskState};
+
+use super::error::{InputError, missing};
+
+/// What the tasks of a step share on this worker.
+#[derive(Debug)]
+pub(crate) struct StepInputs {
+    pub(crate) plan: StepPlan,
+    client: Arc<Client>,
+    readers: Mutex<BTreeMap<JobId, Arc<ResultReader>>>,
+}
+
+/// A file or folder of an input.
+#[derive(Debug)]
+pub(crate) struct InputFile {
+    /// See [`Part::folder`].
+    pub(crate) folder: String,
+    pub(crate) file: OutputMatch,
+    pub(crate) indexes: Vec<OutputMatch>,
+}
+
+#[derive(Debug)]
+pub(crate) struct FoundInputs {
+    pub(crate) task: TaskPlan,
+    /// Unless its outcome is [`Outcome::Ran`], the task does not start, and `files` is not complete.
+    pub(crate) report: Report,
+    /// One list for each rule.
+    pub(crate) files: Vec<Vec<InputFile>>,
+}
+
+/// The search for the files of one input.
+struct Search<'a> {
+    step: &'a StepInputs,
+    rule: &'a InputRule,
+    piece: Option<u32>,
+    report: &'a mut Report,
+    files: Vec<InputFile>,
+}
+
+/// A mistake of the flow, and no consequence of an earlier failure.
+pub(crate) fn invalid(text: String) -> InputError {
+    InputError::Job(Cause::NotStarted, text)
+}
+
+impl StepInputs {
+    pub(super) fn read(client: &Arc<Client>, plan: FileId) -> Result<StepInputs, InputError> {
+        let bytes = client.get_bytes(plan).map_err(|error| missing("the step's plan", &error))?;
+        let plan =
+            flow::decode(&bytes).ok_or_else(|| invalid("the step's plan cannot be read".into()))?;
+        Ok(StepInputs { plan, client: client.clone(), readers: Mutex::default() })
+    }
+
+    pub(crate) fn find(&self, origin: TaskIndex) -> Result<FoundInputs, InputError> {
+        let task = self
+            .plan
+            .tasks
+            .get(origin.0 as usize)
+            .and_then(|bytes| flow::decode::<TaskPlan>(bytes));
+        let task = task.ok_or_else(|| invalid("the step's plan lacks this task".into()))?;
+        let mut report = Report::default();
+        let mut files = Vec::new();
+        for (rule, parts) in self.plan.rules.inputs.iter().zip(&task.inputs) {
+            let mut search = Search {
+                step: self,
+                rule,
+                piece: task.piece,
+                report: &mut report,
+                files: Vec::new(),
+            };
+            let outcome = search.add_all(parts)?;
+            files.push(search.files);
+            if outcome != Outcome::Ran && !rule.is_optional {
+                report.outcome = outcome;
+                break;
+            }
+        }
+        Ok(FoundInputs { task, report, files })
+    }
+
+    fn result(&self, address: TaskAddress) -> Result<StepResult, ClientError> {
+        let known = self.readers.lock().get(&address.job).cloned();
+        let reader = match known {
+            Some(reader) => reader,
+            None => {
+                self.client.catch_up()?;
+                let new = ResultReader::new(self.client.whole(address.job)?);
+                self.readers.lock().entry(address.job).or_insert(new.into()).clone()
+            }
+        };
+        StepResult::of(&self.client, reader.outputs(&self.client, address.task)?)
+    }
+
+    fn listed(&self, stored: &StoredFile) -> Result<OutputMatch, InputError> {
+        let mut outputs = vec![Output {
+            kind: OutputKind::File,
+            name: if stored.is_tree { TREE_OUTPUT.to_vec() } else { Vec::new() },
+            mode: stored.mode,
+            is_cut: false,
+            content: OutputContent::File { file: stored.file, length: stored.length },
+        }];
+        self.client.expand(&mut outputs).map_err(|error| missing("an input", &error))?;
+        Ok(OutputMatch { path: stored.name.clone(), outputs })
+    }
+}
+
+impl Search<'_> {
+    /// Returns what the input means for a task that needs it. One part is enough.
+    fn add_all(&mut self, parts: &[Part<TaskAddress>]) -> Result<Outcome, InputError> {
+        let is_later_piece =
+            matches!(self.rule.kind, InputKind::Piece { .. }) && self.piece > Some(0);
+        // A step that is off holds nothing back.
+        let mut outcome = if parts.is_empty() { Outcome::Ran } else { Outcome::Unused };
+        for part in parts {
+            let of_part = match self.add(part) {
+                // The task of the first piece speaks for all that might have been.
+                Err(InputError::Job(Cause::NotStarted, _))
+                | Ok(Outcome::LeftOut | Outcome::Skipped { .. })
+                    if is_later_piece =>
+                {
+                    Outcome::Unused
+                }
+                of_part => of_part?,
+            };
+            if of_part == Outcome::Ran || outcome == Outcome::Unused {
+                outcome = of_part;
+            }
+        }
+        if self.rule.kind == InputKind::Single && self.files.len() > 1 {
+            let name = &self.rule.name;
+            return Err(invalid(format!(
+                "the input {name:?} has {} files: write {{inputs:{name}}}",
+                self.files.len()
+            )));
+        }
+        Ok(outcome)
+    }
+
+    fn add(&mut self, part: &Part<TaskAddress>) -> Result<Outcome, InputError> {
+        let result = match part.task.map(|address| self.step.result(address)) {
+            None => StepResult::default(),
+            Some(Ok(result)) => result,
+            Some(Err(ClientError::NotEnded { state: TaskState::Failed, .. }))
+                if part.skips_failure =>
+            {
+                self.report.lacks_failed = true;
+                return Ok(Outcome::LeftOut);
+            }
+            Some(Err(ClientError::NotEnded { state, .. })) => {
+                let text = format!("it needs a task of an earlier step, which is {state}");
+                return Err(InputError::Job(Cause::InputFailed, text));
+            }
+            Some(Err(error)) => {
+                return Err(missing(&format!("the input {:?}", self.rule.name), &error));
+            }
+        };
+        let earlier = &result.report;
+        self.report.lacks_failed |= earlier.lacks_failed;
+        self.report.skips.extend(earlier.skips.iter().cloned());
+        // The first input of such a task is the step that gives it its row.
+        let gives_row =
+            self.piece.is_some() && self.rule.name == self.step.plan.rules.inputs[0].name;
+        if gives_row {
+            self.report.values.clone_from(&earlier.values);
+            self.report.pieces.clone_from(&earlier.pieces);
+        }
+        match earlier.outcome {
+            Outcome::Ran => {}
+            Outcome::Unused => return Ok(Outcome::Unused),
+            Outcome::Skipped { .. } | Outcome::LeftOut => return Ok(Outcome::LeftOut),
+        }
+        match &part.content {
+            Content::Nothing => {}
+            Content::Files(stored) => {
+                let mut all = stored.iter().map(|file| self.step.listed(file));
+                if let Some(file) = all.next().transpose()? {
+                    self.files.push(InputFile {
+                        folder: part.folder.clone(),
+                        file,
+                        indexes: all.collect::<Result<_, _>>()?,
+                    });
+                }
+            }
+            Content::Outputs { pattern, values, is_optional } => {
+                let mut known = earlier.values.clone();
+                known.extend(values.clone());
+                let filled = fill_pattern(pattern, &known);
+                let mut matches = result.matches(&filled);
+                if matches.is_empty() {
+                    let reason = format!("there is no {filled} for the input {:?}", self.rule.name);
+                    return if *is_optional || self.rule.is_optional {
+                        Ok(Outcome::Skipped { reason })
+                    } else {
+                        Err(invalid(reason))
+                    };
+                }
+                if let InputKind::Piece { most } = self.rule.kind {
+                    if matches.len() > most as usize {
+                        return Err(invalid(format!(
+                            "{} files match {filled}, and up-to is {most}: raise it",
+                            matches.len()
+                        )));
+                    }
+                    let Some(piece) = matches.into_iter().nth(self.piece.unwrap_or(0) as usize)
+                    else {
+                        return Ok(Outcome::Unused);
+                    };
+                    self.add_columns(&piece, pattern, &known);
+                    matches = vec![piece];
+                }
+                self.add_outputs(part, &result, matches);
+            }
+        }
+        Ok(Outcome::Ran)
+    }
+
+    fn add_outputs(
+        &mut self,
+        part: &Part<TaskAddress>,
+        result: &StepResult,
+        matches: Vec<OutputMatch>,
+    ) {
+        let folder = match self.rule.kind {
+            InputKind::List => result.report.with_pieces(&part.folder, "_"),
+            _ => part.folder.clone(),
+        };
+        let has_several = matches.len() > 1;
+        for mut file in matches {
+            let indexes = result.indexes_of(&file);
+            let mut folder = folder.clone();
+            if file.path.is_empty() {
+                file.path = self.rule.name.clone().into_bytes();
+            } else if has_several
+                && let Some((above, _)) = String::from_utf8_lossy(&file.path).rsplit_once('/')
+            {
+                // They may have equal names in different folders.
+                folder = format!("{folder}/{above}");
+            }
+            self.files.push(InputFile { folder, file, indexes });
+        }
+    }
+
+    fn add_columns(&mut self, piece: &OutputMatch, pattern: &str, known: &Values) {
+        let path = String::from_utf8_lossy(&piece.path);
+        let name = String::from_utf8_lossy(piece.file_name());
+        let stem = Path::new(&*name).file_stem().unwrap_or_default().to_string_lossy();
+        self.report
+            .values
+            .extend([("stem".into(), stem.to_string()), ("name".into(), name.to_string())]);
+        let mut captured = capture(pattern, &path, known).unwrap_or_default();
+        for column in names(pattern).filter(|column| !known.contains_key(*column)) {
+            let value = captured.entry(column.to_owned()).or_default();
+            self.report.values.insert(column.to_owned(), value.clone());
+        }
+        self.report.pieces.push(path.replace('/', "_"));
+    }
+}

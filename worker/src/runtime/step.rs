@@ -1,0 +1,200 @@
+//! Sets up the task of a flow: shows its inputs in its working folder, and fills its command.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::PathBuf;
+
+use client::{Client, Selection};
+use node::placeholders::fill_arguments;
+use proto::description::{JobDescription, Program, Runtime};
+use proto::flow::{InputKind, Outcome, Report, Skip, StepRules};
+use proto::ids::TaskIndex;
+use proto::limits::ARGUMENT_BYTES;
+use proto::segment::Output;
+use proto::status::{Cause, OutputKind};
+use proto::time::Duration;
+
+use super::cancel::Cancel;
+use super::copy::copy;
+use super::folder::TaskFolder;
+use super::step_layout::lay_out;
+use crate::inputs::dates::{Dates, time_ago};
+use crate::inputs::step::{FoundInputs, StepInputs, invalid};
+use crate::inputs::{InputError, Inputs, Shown, missing};
+use crate::logic::verdict::End;
+
+#[derive(Debug, Default)]
+pub(super) struct StepTask {
+    pub(super) report: Report,
+    pub(super) rules: StepRules,
+    step: String,
+    title: String,
+    /// The values of its placeholders.
+    values: BTreeMap<String, Vec<Vec<u8>>>,
+    files: Vec<Output>,
+    /// The names in the working folder under which it sees those.
+    pub(super) given_names: BTreeSet<Vec<u8>>,
+    /// The folder that really holds them.
+    pub(super) root: PathBuf,
+}
+
+impl StepTask {
+    pub(super) fn find(step: &StepInputs, origin: TaskIndex) -> Result<StepTask, InputError> {
+        let FoundInputs { task, report, files } = step.find(origin)?;
+        let values = report.values.clone().into_iter().chain(task.values);
+        let mut found = StepTask {
+            rules: step.plan.rules.clone(),
+            step: step.plan.name.clone(),
+            title: report.with_pieces(&task.title, " "),
+            values: values.map(|(name, value)| (name, vec![value.into_bytes()])).collect(),
+            report,
+            ..StepTask::default()
+        };
+        if let Outcome::Skipped { reason } = found.report.outcome.clone() {
+            found.skip(reason);
+        }
+        if !found.runs() {
+            return Ok(found);
+        }
+        for input in files.iter().flatten() {
+            let is_incomplete = |output: &Output| {
+                output.is_cut || output.kind == OutputKind::Link && output.name.is_empty()
+            };
+            if input.file.outputs.iter().any(is_incomplete) {
+                let path = String::from_utf8_lossy(&input.file.path);
+                return Err(invalid(format!(
+                    "the input {path} lacks its middle, or is a link whose target was not kept"
+                )));
+            }
+        }
+        let layout = lay_out(&found.rules.inputs, &files).map_err(invalid)?;
+        for (rule, mut paths) in found.rules.inputs.iter().zip(layout.paths) {
+            if rule.kind == InputKind::List {
+                found.values.insert(format!("inputs:{}", rule.name), paths);
+            } else {
+                // An absent input still takes its place among the arguments.
+                found
+                    .values
+                    .insert(format!("input:{}", rule.name), vec![paths.pop().unwrap_or_default()]);
+            }
+        }
+        let first_parts =
+            layout.outputs.iter().filter_map(|file| file.name.split(|byte| *byte == b'/').next());
+        found.given_names = first_parts.map(<[u8]>::to_vec).collect();
+        found.files = layout.outputs;
+        Ok(found)
+    }
+
+    pub(super) fn runs(&self) -> bool {
+        self.report.outcome == Outcome::Ran
+    }
+
+    /// Returns the values for the patterns of outputs. A task's number and its whole row do not reach it.
+    pub(super) fn placeholders(&self) -> Vec<(String, &[u8])> {
+        self.values
+            .iter()
+            .filter_map(|(name, values)| Some((format!("{{{name}}}"), values.first()?.as_slice())))
+            .collect()
+    }
+
+    /// Mounts its files, or else fetches them.
+    pub(super) fn provide(
+        &mut self,
+        inputs: &Inputs,
+        client: &Client,
+        folder: &TaskFolder,
+        dates: Dates,
+    ) -> Result<Option<Shown>, InputError> {
+        // The clock of files lags a little.
+        let time = dates.latest.unwrap_or_else(|| time_ago(Duration::from_secs(1)));
+        let selection = Selection::of_outputs(std::mem::take(&mut self.files));
+        if selection.stored_files().next().is_some()
+            && let Some(mounted) = inputs.show_alone(&selection, time)?
+        {
+            self.root.clone_from(&mounted.path);
+            return Ok(Some(mounted));
+        }
+        let trouble = |error| InputError::Trouble(format!("cannot write the inputs: {error}"));
+        self.root = folder.path().join("step");
+        fs::create_dir(&self.root).map_err(trouble)?;
+        selection.write(client, &self.root).map_err(|error| missing("an input", &error))?;
+        fs::set_permissions(&self.root, Permissions::from_mode(0o555)).map_err(trouble)?;
+        // Programs distrust an index that is older than its file, so all get one time.
+        Dates { latest: Some(time) }.backdate(&self.root).map_err(trouble)?;
+        Ok(None)
+    }
+
+    /// Makes its files appear in the working folder, unless a checkpoint has brought them.
+    pub(super) fn link(
+        &self,
+        folder: &TaskFolder,
+        is_writable: bool,
+        cancel: &Cancel,
+    ) -> io::Result<()> {
+        for name in self.given_names.iter().map(|name| OsStr::from_bytes(name)) {
+            let path = folder.scratch().join(name);
+            match path.symlink_metadata() {
+                Ok(_) => {}
+                Err(_) if is_writable => copy(&self.root.join(name), &path, folder.user(), cancel)?,
+                Err(_) => symlink(self.root.join(name), path)?,
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn arguments(
+        &self,
+        job: &JobDescription,
+        folder: &TaskFolder,
+    ) -> Result<Vec<Vec<u8>>, InputError> {
+        let Runtime::Command { program, arguments } = &job.runtime else { return Ok(Vec::new()) };
+        let name = if let Program::Path(path) = program { path.clone() } else { Vec::new() };
+        let words = [&name]
+            .into_iter()
+            .chain(arguments)
+            .map(|word| String::from_utf8_lossy(word).into_owned());
+        let mut filled = fill_arguments(&Vec::from_iter(words), &self.values).map_err(invalid)?;
+        // With the paths of many rows, the text for a shell outgrows what Linux takes as one argument.
+        if let [.., flag, text] = &mut filled[..]
+            && name == b"bash"
+            && flag == b"-c"
+            && text.len() > ARGUMENT_BYTES
+        {
+            let path = folder.path().join("step.sh");
+            fs::write(&path, &text)
+                .and_then(|()| fs::set_permissions(&path, Permissions::from_mode(0o444)))
+                .map_err(|error| {
+                    InputError::Trouble(format!("cannot write the command: {error}"))
+                })?;
+            *text =
+                node::shell::line_of(&[b".".to_vec(), path.into_os_string().into_encoded_bytes()]);
+        }
+        Ok(filled)
+    }
+
+    /// Turns an exit code that skips the row into a success.
+    pub(super) fn judge(&mut self, end: End) -> End {
+        match end {
+            End::Failed { exit_code, cause: Cause::None }
+                if self.rules.skip_codes.contains(&exit_code) =>
+            {
+                self.skip(format!("exit code {exit_code}"));
+                End::Succeeded
+            }
+            end => end,
+        }
+    }
+
+    fn skip(&mut self, reason: String) {
+        self.report.skips.insert(Skip {
+            step: self.step.clone(),
+            row: self.title.clone(),
+            reason: reason.clone(),
+        });
+        self.report.outcome = Outcome::Skipped { reason };
+    }
+}
