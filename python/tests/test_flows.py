@@ -188,7 +188,7 @@ def test_exactly_the_predicted_tasks_run(seed, tmp_path):
 
     def temporary_jobs():
         jobs = json.loads(run("jobs", "--json", *flow[2:]))
-        return [job["job"] for job in jobs if job["name"] == "random.temporary"]
+        return [job["job"] for job in jobs if job["name"].startswith("random.temporary.")]
 
     model = Model(seed, tmp_path)
     flow = ["--file", "flow.toml", "--cluster", tmp_path / ".remuda"]
