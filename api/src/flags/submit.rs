@@ -164,10 +164,10 @@ pub struct Submit {
 #[derive(Clone, Debug, Args)]
 pub struct FlowArgs {
     /// Give a variable of the flow another value [repeatable]
-    #[arg(long, value_name = "NAME=VALUE", requires = "file", hide_short_help = true, value_parser = assignment)]
+    #[arg(long, value_name = "NAME=VALUE", requires = "file", value_parser = assignment)]
     pub set: Vec<(String, String)>,
     /// Run a step of the flow again, or the rows with a value or COLUMN=VALUE [repeatable]
-    #[arg(long, value_name = "STEP|VALUE", requires = "file", hide_short_help = true)]
+    #[arg(long, value_name = "STEP|VALUE", requires = "file")]
     pub fresh: Vec<String>,
 }
 
