@@ -241,7 +241,14 @@ impl<'a> Parts<'a> {
         let wanted = source.join.wanted(&step.table, row);
         let conditions = || source.join.conditions.iter().zip(&wanted);
         let rows = source.join.rows_with(&wanted);
-        if rows.is_empty() && !wish.asked.rule.is_optional {
+        // An empty cell says that there is no such row. A filled one without a row is a typing error.
+        let names_row = conditions().any(|(condition, _)| match &condition.wanted {
+            Wanted::Text(text) => names(text)
+                .filter_map(|name| step.table.value(row, name))
+                .any(|cell| !cell.trim().is_empty()),
+            Wanted::Same(_) => false,
+        });
+        if rows.is_empty() && (names_row || !wish.asked.rule.is_optional) {
             let shown = conditions().map(|(condition, value)| {
                 format!("{}={value:?}", other.table.columns[condition.column].name)
             });

@@ -16,7 +16,7 @@ use super::graph::{Graph, ROWS_INPUT};
 use super::history::{History, RunStep, each_result, find_job};
 use super::parts::{Parts, TaskRef};
 use super::step::Step;
-use super::table::Role;
+use super::table::{Role, Table};
 use crate::blocking::Cluster;
 use crate::error::Result;
 
@@ -132,6 +132,14 @@ impl Step {
         self.table.rows[row][self.table.positions(Role::Piece).last()?].parse().ok()
     }
 
+    /// Returns the values of a row's parameters. Even an unused one counts, since it tells replicates apart.
+    fn parameters(&self, row: usize) -> BTreeMap<&str, &str> {
+        let Table { columns, rows } = &*self.table;
+        let positions =
+            self.table.positions(Role::Key).filter(|column| columns[*column].origin.is_empty());
+        positions.map(|column| (&*columns[column].name, &*rows[row][column])).collect()
+    }
+
     /// Returns true if a text of `--fresh` means this task.
     pub(super) fn is_named_by(&self, graph: &Graph, row: usize, text: &str) -> bool {
         if graph.steps.iter().any(|step| step.spec.name == text) {
@@ -197,7 +205,12 @@ impl Planner<'_> {
                 if has_gate && repeats_gate(step, &inputs) {
                     inputs.remove(0);
                 }
-                let own = flow::encode(&(self.values(step, row), step.piece(row), inputs));
+                let own = flow::encode(&(
+                    self.values(step, row),
+                    step.parameters(row),
+                    step.piece(row),
+                    inputs,
+                ));
                 let is_fresh = !step.spec.reuses
                     || self.fresh.iter().any(|text| step.is_named_by(self.graph, row, text));
                 tasks[position].push(earlier.decide(&[&shared, &own], limits, is_fresh));

@@ -114,6 +114,15 @@ impl Table {
     /// Returns one row for each value of some columns, in the order of their first members, and those members.
     pub(super) fn grouped(&self, names: &[String]) -> Result<(Table, Vec<Vec<usize>>)> {
         let keys = names.iter().map(|name| self.require(name)).collect::<Result<Vec<_>>>()?;
+        // Merged cells of a spreadsheet are empty below their first row, and would join other samples.
+        for row in 0..self.rows.len() {
+            if let Some(key) = keys.iter().find(|key| self.rows[row][**key].trim().is_empty()) {
+                let title = self.title(row, &Vec::from_iter(self.positions(Role::Key)));
+                let name = &self.columns[*key].name;
+                return Err(Error::invalid(format!("{name} is empty in the row {title}"))
+                    .with_hint("fill it in"));
+            }
+        }
         let mut groups = Vec::from_iter(self.rows_by(&keys).into_values());
         groups.sort();
         let is_constant = |column: usize| {
@@ -193,11 +202,15 @@ impl Table {
 
     /// Returns a name of a folder for each row. Different values give different names.
     pub(super) fn labels(&self, rows: &[usize], columns: &[usize]) -> Vec<String> {
-        let mut owners = BTreeMap::new();
+        let mut owners = BTreeMap::<_, BTreeSet<_>>::new();
+        for cells in rows.iter().map(|row| self.cells(*row, columns)) {
+            owners.entry(folder_name(&cells.join("_"))).or_default().insert(cells);
+        }
         let label = |row: &usize| {
             let cells = self.cells(*row, columns);
             let plain = folder_name(&cells.join("_"));
-            if *owners.entry(plain.clone()).or_insert_with(|| cells.clone()) == cells {
+            // The order of the rows must not decide which of them gets a contested name.
+            if owners[&plain].len() == 1 || cells == [plain.as_str().into()] {
                 return plain;
             }
             let digest = Digest::of(BlockKind::Content, cells.join("\0").as_bytes());

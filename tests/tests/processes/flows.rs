@@ -107,6 +107,30 @@ fn folders_of_any_size_are_inputs() {
 }
 
 #[test]
+fn results_stay_with_their_rows_in_any_order() {
+    prints(
+        r#"steps() {
+            begin; step draw 'date +%N' "param = 'replicate=$1'" 'get = "stdout=draw{replicate}"'
+            step say 'echo {s}' "param = 's=$2'"
+            step all 'cat inputs/a_b/stdout' 'input = "job:say/stdout"' 'get = "stdout=all"'
+        }
+        steps 1,2 a/b,a_b; flow; cat all; mv draw2 first; steps 2,3 a_b,a/b; flow; cat all; cmp draw2 first"#,
+        "a_b\na_b\n",
+    );
+}
+
+#[test]
+fn a_cell_that_names_no_group_or_no_row_is_refused() {
+    prints(
+        r#"printf 's,normal\na,\nb,typo\n' >s.csv; step one 'echo {s}' 'table = "s.csv"'
+        step two 'echo {s} $(cat /dev/null {input:n})' 'rows = "one"' 'optional-input = "n=job:one[s={normal}]/stdout"' 'get = "stdout={s}"'
+        flow; grep -c 'no row.*typo' said; sed -i s/typo/a/ s.csv; flow; cat a b
+        step three true 'rows = "one"' 'group-by = "normal"'; flow; grep -c 'normal is empty in the row s=a' said"#,
+        "exit 2\n1\na\nb a\nexit 2\n1\n",
+    );
+}
+
+#[test]
 fn broken_runs_push_out_no_results() {
     prints(
         r#"begin 'keep-runs = 1' 'vars.n = 0'; step one 'test {var:n} -gt 0'; count() { remuda jobs | grep -c f.one || true; }
