@@ -78,6 +78,8 @@ mistakes! {
     LostReuse = "lost-reuse" Pipeline "a reused task never runs",
     /// A follower reaches the masters as a job that waits for the whole, which keeps its grants.
     KeptGrants = "kept-grants" Pipeline "keeps only open grants",
+    /// A job with temporary outputs is released before the masters know its reader.
+    EarlyRelease = "early-release" Pipeline "temporary outputs go only",
     /// A client reuses a stored output without stamping it.
     NoStamp = "no-stamp" Folders "invariant 16",
     /// An attempt puts a file of an earlier checkpoint into its own without stamping it.

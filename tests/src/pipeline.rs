@@ -203,6 +203,12 @@ fn ordered([mut first, mut second]: [JobPlan; 2]) -> Vec<JobPlan> {
         // A release would end the wait, and the masters do not forget a job that another needs.
         second.changes.clear();
         first.is_forgotten = false;
+        if second.noop.seed % 19 < 6 {
+            first.is_temporary = true;
+            second.releases = Some(first.job);
+            // The checker needs to see how the reader has ended.
+            second.is_forgotten = false;
+        }
     }
     if first.noop.seed.is_multiple_of(7) {
         // Each task takes a round trip, and all must fit in the time after the faults end.

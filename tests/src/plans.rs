@@ -39,6 +39,10 @@ pub(crate) struct JobPlan {
     pub(crate) changes: Vec<(Duration, Change)>,
     /// True if the client has the job forgotten after reading its results.
     pub(crate) is_forgotten: bool,
+    /// True if the masters forget it by themselves, once the job that awaits it has succeeded.
+    pub(crate) is_temporary: bool,
+    /// The temporary job whose last reader this is.
+    pub(crate) releases: Option<JobId>,
     /// The number of GPUs per task.
     pub(crate) gpus: u64,
     /// True if the tasks lend their slots, as calls do that wait for other calls.
@@ -76,6 +80,8 @@ impl JobPlan {
             cancels_tasks: false,
             changes: Vec::new(),
             is_forgotten: false,
+            is_temporary: false,
+            releases: None,
             gpus: 0,
             lends: false,
             awaits: None,
@@ -122,6 +128,7 @@ impl JobPlan {
         options.after.extend(self.awaits.map(|job| After { job, is_any_end: !self.needs_success }));
         options.after_each.extend(self.awaits.filter(|_| self.follows));
         options.at_most.extend(self.at_most.map(|count| (String::new(), count)));
+        options.releases.extend(self.releases);
         options.duplicate_after = self.duplicate_after;
         options.second_memory_bytes = second_memory_bytes;
         options.checkpoint = self.has_checkpoints.then_some(Duration::ZERO);
@@ -141,6 +148,10 @@ impl JobPlan {
             awaits: self.awaits.filter(|_| planted != Some(InjectedBug::LostDependency)),
             follows: self.follows
                 && !matches!(planted, Some(InjectedBug::LostDependency | InjectedBug::KeptGrants)),
+            releases: match planted {
+                Some(InjectedBug::EarlyRelease) if self.is_temporary => Some(self.job),
+                _ => self.releases,
+            },
             needs_success: self.needs_success && planted != Some(InjectedBug::PassedFailure),
             at_most: self
                 .at_most

@@ -113,6 +113,12 @@ impl<S: StateMachine> Member<S> {
         &self.members
     }
 
+    /// Returns true while a majority of the former voters is needed too.
+    #[must_use]
+    pub fn is_changing_voters(&self) -> bool {
+        self.configuration.is_joint()
+    }
+
     /// Returns the last replicated log index of each member. The map is empty unless this member is
     /// the leader.
     #[must_use]

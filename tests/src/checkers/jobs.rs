@@ -32,7 +32,7 @@ struct Known {
     may_be_cancelled: bool,
     /// The tasks that a client will cancel while the job goes on.
     tasks_to_cancel: BTreeSet<u64>,
-    /// True if a client will ask the masters to forget the job once it is final.
+    /// True if the masters may forget the job once it is final.
     may_be_forgotten: bool,
     /// True if a client has seen the job in a final state.
     is_reported_final: bool,
@@ -127,7 +127,7 @@ impl Jobs {
             expected,
             may_be_cancelled: plan.cancel_after.is_some() || plan.cancels_tasks,
             tasks_to_cancel: plan.tasks_to_cancel().collect(),
-            may_be_forgotten: plan.is_forgotten,
+            may_be_forgotten: plan.is_forgotten || plan.is_temporary,
             is_reported_final: false,
             forgotten: None,
             entry: None,

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use master::logic::replicated::cluster::Cluster;
 use master::logic::replicated::work::grants::OPEN_GRANTS;
 use master::logic::replicated::work::jobs::Job;
+use proto::ids::LogIndex;
 use proto::ids::{JobId, TaskIndex};
+use proto::status::JobState;
 use proto::time::{Duration, Instant};
 
 use super::dispatches::DispatchChecker;
@@ -33,6 +35,8 @@ pub(crate) struct Order {
     done: BTreeMap<JobId, BTreeSet<u64>>,
     /// For each job that another follows, its copy with the most outcomes.
     followed: BTreeMap<JobId, Arc<Job>>,
+    /// For each temporary job, an applied index at which a master had it.
+    listed_at: BTreeMap<JobId, LogIndex>,
     running: BTreeMap<JobId, Vec<Running>>,
 }
 
@@ -81,6 +85,25 @@ impl Order {
                 "a job that is granted from a set keeps only open grants, up to their limit",
                 || format!("job {} has {} grants, with {ended:?}", plan.job, job.grants.len()),
             )?;
+        }
+        Ok(())
+    }
+
+    /// Checks that each temporary job stays as long as its reader, or a retry of that, may need it.
+    pub(crate) fn check_releases(&mut self, cluster: &Cluster) -> Result<(), Violation> {
+        for reader in self.plans.values() {
+            let Some(temporary) = reader.releases else { continue };
+            if cluster.jobs.contains_key(&temporary) {
+                self.listed_at.entry(temporary).or_insert(cluster.applied);
+            } else if self.listed_at.get(&temporary).is_some_and(|index| *index <= cluster.applied)
+            {
+                let state = cluster.jobs.get(&reader.job).map(|job| job.state);
+                check(
+                    state == Some(JobState::Done),
+                    "temporary outputs go only after their readers have succeeded",
+                    || format!("job {temporary} is gone, and its reader is {state:?}"),
+                )?;
+            }
         }
         Ok(())
     }

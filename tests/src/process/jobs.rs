@@ -47,7 +47,7 @@ enum Stage {
     Gathered,
     /// The job was forgotten and is being submitted again, which must be refused.
     Forgotten,
-    /// The repeated submission was refused.
+    /// The repeated submission was refused, or the job is temporary and has ended.
     Over,
 }
 
@@ -144,8 +144,12 @@ impl JobClient {
         let node = node_id(b'c', place, start.life << 16);
         let mut logic = Client::new(LINKS, masters(start.member_count), rng.fork());
         logic.transfer_mut().set_give_up_after(TIMEOUT);
-        let questions = if sends_extra_requests { questions(jobs[0].job) } else { Vec::new() };
-        let watched = jobs.iter().position(|plan| plan.noop.output_bytes > 0);
+        let questions = if sends_extra_requests && !jobs[0].is_temporary {
+            questions(jobs[0].job)
+        } else {
+            Vec::new()
+        };
+        let watched = jobs.iter().position(|plan| plan.noop.output_bytes > 0 && !plan.is_temporary);
         let watcher = watched.map(|place| (place, Watcher::new(&jobs[place])));
         let jobs = jobs
             .iter()
@@ -338,6 +342,9 @@ impl JobClient {
                 changes.clear();
                 self.gathers.remove(&place);
             }
+            Err(CallFailure::Refused { code: ErrorCode::Forgotten, .. }) if plan.is_temporary => {
+                *stage = Stage::Over
+            }
             // The job has already ended.
             Err(CallFailure::Refused { code: ErrorCode::Invalid, .. })
                 if purpose == Purpose::Change =>
@@ -385,7 +392,9 @@ impl JobClient {
             }
             _ => {}
         }
-        if summary.state.is_final() && *stage < Stage::Final {
+        if summary.state.is_final() && plan.is_temporary {
+            *stage = Stage::Over;
+        } else if summary.state.is_final() && *stage < Stage::Final {
             *stage = Stage::Final;
             let is_whole = summary.state != JobState::Cancelled;
             self.gathers.insert(place, Gather::new(plan.clone(), is_whole));
@@ -513,7 +522,7 @@ impl Tier for JobClient {
     }
 
     fn is_settled(&self) -> bool {
-        let last = |wish: &TrackedJob| match wish.plan.is_forgotten {
+        let last = |wish: &TrackedJob| match wish.plan.is_forgotten || wish.plan.is_temporary {
             true => Stage::Over,
             false => Stage::Gathered,
         };

@@ -195,8 +195,9 @@ impl MasterProcess {
             requests.push(Request::Note(Observation::Leads { term }));
         }
         let members = member.members();
-        let is_complete =
-            members.len() == self.member_count && members.values().all(|info| info.voter);
+        let is_complete = members.len() == self.member_count
+            && members.values().all(|info| info.voter)
+            && !member.is_changing_voters();
         if is_complete && !self.was_complete {
             requests.push(Request::Note(Observation::Votes));
         }

@@ -257,7 +257,8 @@ impl MemberProcess {
                 self.places.insert(member, place);
             }
         }
-        let is_settled = members.values().all(|info| info.voter);
+        let is_settled =
+            members.values().all(|info| info.voter) && !self.member.is_changing_voters();
         if is_settled && members.len() == self.member_count {
             requests.push(Request::Note(Observation::Votes));
         }

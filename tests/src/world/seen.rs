@@ -175,6 +175,7 @@ impl World {
                 self.report.add(Counter::States, 1);
                 self.order.state(&cluster);
                 self.order.check_grants(&cluster)?;
+                self.order.check_releases(&cluster)?;
                 crate::checkers::sizes::check_outcomes(&cluster)?;
                 self.names.state(&cluster);
                 self.names.check_reused(&cluster, &self.blocks)?;

@@ -103,6 +103,7 @@ found! {
     a_task_that_does_not_wait_for_another_job_is_found LostDependency 1;
     a_reused_task_that_runs_is_found LostReuse 4;
     a_follower_that_keeps_its_grants_is_found KeptGrants 2;
+    temporary_outputs_that_go_too_early_are_found EarlyRelease 1;
     a_reused_output_without_a_stamp_is_found NoStamp 1;
     a_checkpoint_without_a_stamp_is_found UnstampedCheckpoint 10;
     a_checkpoint_by_the_position_in_a_retry_is_found CheckpointByPosition 22;
