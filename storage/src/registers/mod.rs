@@ -11,6 +11,7 @@
 //! `docs/internals/decisions/storage/registers.md` for the protocol.
 
 mod log;
+mod marker;
 mod record;
 mod rewrite;
 pub mod store;

@@ -15,6 +15,7 @@ use proto::limits;
 use proto::register::{Part, Tag};
 
 use super::log::{AppendError, Log, name_of, number_of, scan};
+use super::marker::{MARKER, Position};
 use super::record::{Batch, Entry, record_bytes};
 use super::rewrite::Rewrite;
 use crate::logic::register_changes::{Change, ChangeError, Job, JobDone, Recovered, Register};
@@ -24,11 +25,6 @@ const GROUP_BYTES: usize = 8 << 20;
 
 /// The subfolder of the data folder that holds the log.
 const FOLDER: &str = "registers";
-
-/// A file in the data folder, which says that a log was made. It has a byte once the log has records.
-/// It lies outside [`FOLDER`], so
-/// that the loss of that whole folder shows too.
-const MARKER: &str = "has-registers";
 
 /// Stands in for a missing log. The next start removes it, and takes the real log if that is back.
 const PLACEHOLDER: &str = "missing.new";
@@ -134,15 +130,16 @@ impl Store {
         let entries = files.list(data_folder).map_err(failed("list the data folder"))?;
         let is_marked = entries.contains(&PathBuf::from(MARKER));
         let is_missing = numbers.is_empty() && is_marked;
-        let mark_length = || files.open(&data_folder.join(MARKER), Open::Either)?.len();
-        let had_records = is_marked && mark_length().is_ok_and(|length| length > 0);
+        let marker = is_marked.then(|| files.open(&data_folder.join(MARKER), Open::Either));
+        let synced = marker.and_then(|marker| Position::read(&*marker.ok()?)).unwrap_or_default();
         let name = if is_missing { PathBuf::from(PLACEHOLDER) } else { name_of(number) };
         let file = files.open(&folder.join(name), Open::Either);
         let file = file.map_err(failed("open the log of registers"))?;
         let mut live = Live::default();
         let scanned = scan(&*file, number, &mut |entry| live.read(&entry));
         let found = scanned.map_err(failed("read the log of registers"))?;
-        let is_damaged = found.is_damaged || is_missing || (had_records && found.end == 0);
+        let is_damaged =
+            found.is_damaged || is_missing || Position { log: number, offset: found.end } < synced;
         let mut recovered = Recovered { is_damaged, ..Recovered::default() };
         let mut trouble = None;
         if is_damaged {
@@ -280,7 +277,7 @@ impl Store {
     }
 
     /// Guards the log against tools that clean up logs: writes it anew from memory if it was removed
-    /// or cut, and marks that it has records.
+    /// or cut, and marks how far it is synced.
     pub(super) fn guard_log(&mut self) -> io::Result<()> {
         if self.trouble.is_some() {
             return Ok(());
@@ -302,11 +299,8 @@ impl Store {
             self.rewrite = Some(Rewrite::begin(&*self.files, &self.folder, self.log.number + 1)?);
             while self.tidy() {}
         }
-        let mark = self.files.open(&self.folder.with_file_name(MARKER), Open::Either)?;
-        if self.log.end > 0 && mark.len()? == 0 {
-            mark.set_len(1)?;
-        }
-        Ok(())
+        let marker = self.files.open(&self.folder.with_file_name(MARKER), Open::Either)?;
+        Position { log: self.log.number, offset: self.log.end }.write(&*marker)
     }
 
     /// Does one step of rewriting the log, if that is due: copies and syncs

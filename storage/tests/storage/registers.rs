@@ -338,6 +338,20 @@ fn damage_before_later_writes_makes_the_store_refuse_all_changes() {
 }
 
 #[test]
+fn damage_in_the_last_write_is_found_after_a_stop() {
+    let files = new_files();
+    let (mut disk, _) = open(&files);
+    store(&mut disk, &[keep(0, 1), keep(1, 1)]);
+    drop(RegisterThread::start(disk, || {}).unwrap());
+    assert_eq!(open(&files).1.registers.len(), 2);
+    let second_record = 80 + register(0, tag(1)).value.len().next_multiple_of(8);
+    files.flip_bit(&log_path(&files), (second_record + 33) as _, 3);
+    assert!(open(&files).1.is_damaged);
+    files.flip_bit(Path::new("/data/has-registers"), 5, 3);
+    assert_eq!(open(&files).1.registers.len(), 1, "a torn marker proves nothing");
+}
+
+#[test]
 fn the_thread_reports_every_change_and_drains_its_queue_on_drop() {
     let files = new_files();
     let (wake, woken) = std::sync::mpsc::channel();
