@@ -44,6 +44,8 @@ struct Plan {
     /// The paths that lack their content.
     wanted: BTreeSet<PathBuf>,
     replaced_count: u64,
+    /// Those of the replaced files that may be another project's, since release 0.4.0 recorded no job.
+    of_unknown_jobs: BTreeSet<PathBuf>,
     /// For each layout, the tasks that lack its outputs.
     lacking: Vec<Vec<u64>>,
     /// An example of what a task has in place of them.
@@ -198,6 +200,11 @@ impl Plan {
             );
             notes.push(Code::ChosenByEnding, [text]);
         }
+        let kept = self.of_unknown_jobs.iter().map(|path| aside(path).display().to_string());
+        notes.push(
+            Code::StaleFiles,
+            counted(kept.collect(), "replaced files may be of another project, and are kept"),
+        );
         notes.push(Code::TransferLeftOut, counted(self.links, "symbolic links are left out"));
         notes.push(
             Code::Incomplete,
@@ -215,6 +222,13 @@ fn kind_of(name: &str, path: &Path) -> String {
     let path = path.to_string_lossy();
     let is_in_path = |word: &&str| path.split(is_separator).any(|other| other == *word);
     name.split(is_separator).filter(|word| !is_in_path(word)).collect()
+}
+
+/// Returns a hidden path for a replaced file. Refusing to replace it would stop scripts that worked.
+fn aside(path: &Path) -> PathBuf {
+    let mut name = std::ffi::OsString::from(".replaced-");
+    name.extend(path.file_name());
+    path.with_file_name(name)
 }
 
 fn counted(all: Vec<String>, what: &str) -> Option<String> {
@@ -336,6 +350,13 @@ impl Fetch<'_> {
                 {
                     found = Standing::Protected(Conflict::OtherTask);
                 }
+                if matches!(found, Standing::Older)
+                    && !overwrites
+                    && records[layout].job_of(&path).is_none()
+                    && !self.provenance.is_at_home(&path)
+                {
+                    plan.of_unknown_jobs.insert(path.clone());
+                }
                 match found {
                     Standing::Equal => continue,
                     Standing::Protected(conflict) if !overwrites => {
@@ -382,6 +403,11 @@ impl Fetch<'_> {
                     std::fs::create_dir_all(&folder)
                         .map_err(|it| Error::cannot(format!("make {}", folder.display()), &it))?;
                     _ = client::remove_leftovers(&folder);
+                }
+                if plan.of_unknown_jobs.contains(&path) {
+                    std::fs::rename(&path, aside(&path)).map_err(|error| {
+                        Error::cannot(format!("move {} aside", path.display()), &error)
+                    })?;
                 }
                 self.client.get_output(&output, &path, &mut |_| {})?;
                 records[layout].set(&path, content_id(&output)?);

@@ -78,9 +78,14 @@ impl Provenance {
         let Some(project) = self.project() else {
             return earlier.project().is_none() && self.user == earlier.user;
         };
-        // A project always updates the files in its own folder.
-        let is_at_home = project == current_folder() && pattern.starts_with(project);
-        is_at_home || earlier.project() == Some(project)
+        self.is_at_home(pattern) || earlier.project() == Some(project)
+    }
+
+    /// Returns true if this job's project fetches into its own folder, whose files it always updates.
+    pub(super) fn is_at_home(&self, path: &Path) -> bool {
+        self.project().is_some_and(|project| {
+            project == current_folder() && project.join(path).starts_with(project)
+        })
     }
 
     fn is_older_than(&self, other: &Provenance, client: &Client) -> Result<bool> {

@@ -64,6 +64,15 @@ fn a_fetch_leaves_the_files_of_another_project() {
 }
 
 #[test]
+fn a_replaced_file_of_an_unknown_job_is_kept() {
+    // Release 0.4.0 wrote only the first part of the record.
+    let script = r#"export XDG_CACHE_HOME=$PWD/cache; mkdir mouse yeast; cd mouse; align mouse --get stdout=out >&2
+        truncate -s -1 $(find ../cache -path '*/fetched/*' -size +0); (cd ../yeast; align yeast >&2)
+        fetch align 2>&1 | grep -o 'are kept.*'; cat out .replaced-out"#;
+    Cluster::small().prints(&format!("{STEPS}{script}"), "are kept: .replaced-out\nyeast\nmouse\n");
+}
+
+#[test]
 fn a_fetch_goes_back_to_an_older_run_only_on_request() {
     let cluster = Cluster::small();
     // With another cache, the jobs seem to come from another machine.
