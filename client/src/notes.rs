@@ -6,8 +6,8 @@ mod stored;
 
 pub use self::catalogue::{CATALOGUE, CatalogueEntry, Code, RunReason};
 pub use self::kind::NoteKind;
-pub(crate) use self::stored::read_notice;
 pub use self::stored::write_notice;
+pub(crate) use self::stored::{hide_dropped_files, read_notice};
 
 /// Notes in the order in which they arose.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 //! Each run appends to a file of its own, which holds only digests and the UUIDs of jobs. A run without
 //! `--resume` makes its items undone. If it has not come to the end of its items, that holds for all.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
@@ -62,6 +62,8 @@ pub(crate) struct History {
     done: HashMap<Key, u32>,
     /// The jobs whose results may not have been fetched, with the keys of each task.
     pub(crate) open_jobs: BTreeMap<JobId, Vec<Vec<Key>>>,
+    /// The jobs of the runs that still go on.
+    jobs_of_living: Vec<JobId>,
 }
 
 impl Key {
@@ -86,7 +88,7 @@ impl Journals {
         let host = node::machine::host_name();
         let place = [host.as_bytes(), folder.as_os_str().as_encoded_bytes()];
         let key = Key::of(place.into_iter().chain(command.iter().map(Vec::as_slice)));
-        Journals(client::private_folder::of_runs().join(format!("journals/{:024x}", key.number())))
+        Journals(folder_of_all().join(format!("{:024x}", key.number())))
     }
 
     pub(crate) fn begin(&self, is_resumed: bool) -> Result<Journal, Failure> {
@@ -206,6 +208,7 @@ impl History {
         for (position, (kind, number)) in records(path)?.enumerate() {
             let key = Key::from_number(number);
             match kind {
+                kind::JOB if is_alive => self.jobs_of_living.push(JobId(number)),
                 kind::JOB => job = JobId(number),
                 kind::TASK | kind::MORE if !is_alive => {
                     let tasks = self.open_jobs.entry(job).or_default();
@@ -248,6 +251,21 @@ impl History {
         }
         Ok(if may_have_lost_power { last_ticks[0] } else { usize::MAX })
     }
+}
+
+/// Returns the jobs that the runs of this user still need: those with unfetched results, and all of a
+/// living run, whose later jobs share their uploads.
+pub fn jobs_in_use() -> Result<BTreeSet<JobId>, Failure> {
+    let mut jobs = BTreeSet::new();
+    for folder in entries_of(&folder_of_all()) {
+        let history = Journals(folder).read()?;
+        jobs.extend(history.open_jobs.into_keys().chain(history.jobs_of_living));
+    }
+    Ok(jobs)
+}
+
+fn folder_of_all() -> PathBuf {
+    client::private_folder::of_runs().join("journals")
 }
 
 fn writing() -> String {

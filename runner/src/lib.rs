@@ -29,5 +29,6 @@ mod template;
 mod upload;
 
 pub use crate::flags::Run;
+pub use crate::journal::jobs_in_use;
 pub use crate::other_flags::advice;
 pub use crate::start::run;

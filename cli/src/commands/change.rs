@@ -80,9 +80,13 @@ fn forget_all(cluster: &Cluster, as_json: bool) -> Result<(), Failure> {
     let own_name = cluster.own_name()?;
     let mut jobs = cluster.jobs(JobFilter::All, usize::MAX)?.jobs;
     // A finished retry holds results of its whole job, and goes only with that.
-    let retries = BTreeSet::from_iter(jobs.iter().flat_map(|job| job.retries.clone()));
+    let mut spared = BTreeSet::from_iter(jobs.iter().flat_map(|job| job.retries.clone()));
+    spared.extend(runner::jobs_in_use()?.iter().map(|job| job.to_uuid()));
+    for flow in cluster.flows()?.into_iter().filter(|flow| !flow.state.is_final()) {
+        spared.extend(flow.steps.into_iter().flat_map(|step| step.jobs));
+    }
     // Unlike reuse, this compares the host too: people on other machines may have the same login name.
-    jobs.retain(|job| job.owner == own_name && job.state.is_final() && !retries.contains(&job.job));
+    jobs.retain(|job| job.owner == own_name && job.state.is_final() && !spared.contains(&job.job));
     let mut forgotten = Vec::new();
     let mut failures = Vec::new();
     for job in jobs {

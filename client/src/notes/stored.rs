@@ -1,6 +1,8 @@
 //! Writes and reads a notice as a worker appends it to a task's standard error: `TEXT [CODE]`.
 
 use proto::segment::CHANGED_PROGRAM;
+use proto::segment::{NOTICE_PREFIX, Output, OutputContent};
+use proto::status::OutputKind;
 
 use super::catalogue::Code;
 
@@ -24,6 +26,26 @@ pub(crate) fn read_notice(line: &str) -> (Code, &str) {
         return (code, text);
     }
     (Code::Other, line)
+}
+
+/// Removes the notice of dropped files from a task's short standard error. Working scripts of earlier
+/// releases get that notice, and may read all files of a job.
+pub(crate) fn hide_dropped_files(outputs: &mut Vec<Output>) {
+    let is_notice = |line: &[u8]| {
+        line.trim_ascii_end()
+            .strip_prefix(NOTICE_PREFIX.as_bytes())
+            .is_some_and(|text| read_notice(&String::from_utf8_lossy(text)).0 == Code::DroppedFiles)
+    };
+    outputs.retain_mut(|output| {
+        let Output { kind: OutputKind::Stderr, content: OutputContent::Packed(text), .. } = output
+        else {
+            return true;
+        };
+        let last = text.split_inclusive(|byte| *byte == b'\n').next_back();
+        let Some(notice) = last.filter(|line| is_notice(line)) else { return true };
+        text.truncate(text.len() - notice.len());
+        !text.is_empty()
+    });
 }
 
 #[cfg(test)]

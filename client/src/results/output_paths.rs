@@ -85,7 +85,14 @@ pub(crate) fn accepted(section: &Section<'_>, counts: impl Fn(u64) -> bool) -> V
 
 /// Returns the outputs of all tasks in these sections, whether or not the masters accepted them.
 pub(crate) fn all_outputs(sections: &[Section<'_>]) -> Vec<TaskOutputs> {
-    sections.iter().flat_map(|it| accepted(it, |_| true)).collect()
+    as_written(sections.iter().flat_map(|it| accepted(it, |_| true)).collect())
+}
+
+/// Returns stored outputs as their readers see them.
+pub(crate) fn as_written(mut tasks: Vec<TaskOutputs>) -> Vec<TaskOutputs> {
+    tasks.iter_mut().for_each(|task| crate::notes::hide_dropped_files(&mut task.outputs));
+    tasks.retain(|task| !task.outputs.is_empty());
+    tasks
 }
 
 /// Copies an output out of its segment.

@@ -26,7 +26,7 @@ use proto::segment::{
 use crate::connection::blocking::{Client, PendingResult};
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
-use crate::results::output_paths::accepted;
+use crate::results::output_paths::{accepted, as_written};
 
 /// The number of segments, or sections of a large segment, to prefetch. They take up to 16 MiB.
 const AHEAD: usize = 4;
@@ -173,6 +173,12 @@ impl JobSection {
     /// Returns the outputs of the last attempt of each accepted task, in task order. Skips tasks
     /// without outputs.
     pub fn outputs(&self) -> Result<Vec<TaskOutputs>, ClientError> {
+        self.outputs_with_notices().map(as_written)
+    }
+
+    /// Works like [`JobSection::outputs`], but hides no notice.
+    #[doc(hidden)]
+    pub fn outputs_with_notices(&self) -> Result<Vec<TaskOutputs>, ClientError> {
         let mut found = accepted(&self.read()?, |task| self.counts(task));
         found.iter_mut().for_each(|it| it.task_index = self.number(it.task_index));
         Ok(found)

@@ -76,7 +76,7 @@ impl MergeRuntime {
             let Some(section) = sections.next_section()? else { break sections.listed_count() };
             give_up(cancel)?;
             gathered.begin_segment(section.position);
-            gathered.add(section.entries()?, section.outputs()?)?;
+            gathered.add(section.entries()?, section.outputs_with_notices()?)?;
             if let Some(count) = gathered.cut() {
                 break count;
             }

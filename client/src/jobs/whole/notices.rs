@@ -132,7 +132,7 @@ impl Client {
         while byte_count < READ_BYTES
             && let Some(section) = sections.next_section()?
         {
-            for task in section.outputs()? {
+            for task in section.outputs_with_notices()? {
                 let stderr = task.outputs.iter().find(|output| output.kind == OutputKind::Stderr);
                 let Some(stderr) = stderr.filter(|_| byte_count < READ_BYTES) else { continue };
                 let length = output_length(stderr);

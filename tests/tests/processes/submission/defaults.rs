@@ -22,11 +22,12 @@ fn dropped_files_get_one_notice_and_meant_ones_none() {
     for inputs in ["auto", "materialise"] {
         cluster(inputs).prints(
             r#"mkdir p; cd p; echo a >a; left() { remuda submit --wait "$@" 2>&1 >/dev/null | sed 's/.*task left //'; }
-            left --array 1-3 -- sh -c 'mkdir d; touch d/b'; remuda logs --stderr | wc -l
+            left --array 1-3 -- sh -c 'mkdir d; touch d/b'
+            left --input p=job:last -- sh -c 'find $REMUDA_INPUTS/p/ -type f | wc -l'; remuda logs
             left --workdir . -- cp a c; left --workdir . --writable-inputs -- sed -i s/a/long/ a
             left --workdir . -- cat a; left --output '{a,b}' -- touch b c; left -- touch outputs/b c
             left -- sh -c 'touch .cache $TMPDIR/b'; left --in-place -- touch b"#,
-            "\"d/b\"\n1\n\"c\"\n\"a\"\n");
+            "\"d/b\"\n0\n\"c\"\n\"a\"\n");
     }
 }
 
@@ -66,6 +67,16 @@ fn jobs_and_tasks_can_be_told_apart() {
         remuda retry --failed last --wait >/dev/null || remuda submit --hold -- true >/dev/null
         remuda forget --all | wc -l; remuda jobs | awk 'NR > 1 { print $NF }'"#,
         "wc -l {file}\nexample  expr 0 + 0\nexample  expr 4 + 0\nn=0\t0\nn=4\t4\n0\n2\ntrue\n");
+}
+
+#[test]
+fn forgetting_all_spares_what_a_run_still_needs() {
+    cluster("auto").prints(
+        r#"export REMUDA_CLUSTER=$PWD/.remuda; top=$PWD; mkdir p; cd p; echo mine >out
+        line="echo edited >$PWD/out; echo {} | tee out >>$top/log"; remuda run "$line" ::: a || rm out
+        remuda forget --all | wc -l; remuda run --resume "$line" ::: a; cat out $top/log
+        remuda wait last; remuda forget --all | wc -l"#,
+        "0\na\na\n1\n");
 }
 
 #[test]
