@@ -6,6 +6,7 @@
 //! - `history` keeps the runs in the cluster, under the identity of the `project`.
 //! - `run` is the handle of the last one, with its `status` and its `fetch`.
 
+mod earlier;
 mod fetch;
 mod file;
 mod files;

@@ -194,7 +194,9 @@ impl ClientError {
     }
 
     /// Returns true if a job or a block no longer exists, as opposed to being out of reach.
-    pub(crate) fn is_of_gone_data(&self) -> bool {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_of_gone_data(&self) -> bool {
         self.is_of_missing_job() || self.missing_block().is_some()
     }
 

@@ -32,5 +32,7 @@ pub use self::plan::{EarlierJobs, ReuseBy, ReusePlan};
 pub use self::search::SeriesEntry;
 pub use self::sending::ReuseUnit;
 pub use self::step_jobs::{PreparedStep, StepJob};
-pub use self::steps::{EarlierState, EarlierTasks, StepDecision, StepTask};
+pub use self::steps::{
+    EarlierState, EarlierTask, EarlierTasks, NewTask, StepDecision, StepTask, StepTerms,
+};
 pub use self::usable::{Defect, ResultCheck};

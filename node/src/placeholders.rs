@@ -6,6 +6,8 @@ use std::ops::Range;
 use crate::pattern::{escape, expand_braces};
 use crate::shell::{self, Place, Quoting, Reader};
 
+const FOREIGN_HEADS: [&str; 7] = ["input", "output", "var", "param", "wildcard", "config", "env"];
+
 /// Values by the names of their placeholders.
 pub type Values = BTreeMap<String, String>;
 
@@ -110,7 +112,12 @@ impl Slot<'_> {
         let is_word = self.name.starts_with(char::is_alphabetic)
             && !self.name.contains("..")
             && self.name.chars().all(|letter| letter.is_alphanumeric() || "_-.".contains(letter));
-        is_word && !is_code
+        // Other tools spell theirs as `{input[0]}` or `{output:x}`.
+        let is_foreign = self.name.split_once([':', '[']).is_some_and(|(head, rest)| {
+            FOREIGN_HEADS.contains(&head.trim_end_matches('s'))
+                && !rest.starts_with([' ', '.', '"', '$'])
+        });
+        (is_word || is_foreign) && !is_code
             || ["input:", "inputs:", "var:"].iter().any(|start| self.name.starts_with(start))
     }
 }

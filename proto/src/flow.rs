@@ -30,7 +30,7 @@ pub struct StepPlan {
     pub tasks: Vec<Vec<u8>>,
 }
 
-/// What the tasks of a step share. All of it counts for reuse.
+/// What the tasks of a step share.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct StepRules {
     pub inputs: Vec<InputRule>,
@@ -70,6 +70,8 @@ pub struct TaskPlan {
     pub values: BTreeMap<String, String>,
     /// Set if it has the columns of a file that is known only at run time.
     pub piece: Option<u32>,
+    /// The tree from which it begins, unless it has saved one itself.
+    pub checkpoint: Option<FileId>,
     /// One list for each [`InputRule`].
     pub inputs: Vec<Vec<Part<TaskAddress>>>,
 }

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pathlib
 import re
 
-from measuring import CPUS, cluster, run
+from measuring import CPUS, cluster, run, run_snakemake
 
 LANES = 4
 REGIONS = 24
@@ -108,17 +108,7 @@ def one_more_lane(count: int, has_peer: bool) -> None:
             assert re.findall(r"(\d+) to run", plan) == ["1", "1", str(REGIONS), "1", "1"], plan
             runs.append(run("remuda", *command))
             if has_peer:
-                peers.append(
-                    run(
-                        "snakemake",
-                        f"-c{CPUS}",
-                        "-q",
-                        "--rerun-triggers=mtime",
-                        "--scheduler=greedy",
-                        "--forcerun",
-                        f"merge/s{sample}",
-                    )
-                )
+                peers.append(run_snakemake("--forcerun", f"merge/s{sample}"))
                 assert pathlib.Path("report").read_text() == pathlib.Path("peer-report").read_text()
         print(
             f"{count:,} samples in a flow; the first run took {first.seconds:.0f} s "

@@ -22,7 +22,7 @@ import urllib.request
 
 import compare_flows
 import compare_pipeline
-from measuring import CPUS, cluster, run
+from measuring import CPUS, cluster, run, run_snakemake
 
 JOBS = """
 [[job]]
@@ -78,15 +78,7 @@ def one_more_sample(count: int, has_peer: bool) -> None:
                 status = json.loads(run("remuda", "status", job, "--json").stdout)
                 assert (status["done"], status["reused"]) == (it + 1, it), status
             if has_peer:
-                peers.append(
-                    run(
-                        "snakemake",
-                        f"-c{CPUS}",
-                        "-q",
-                        "--rerun-triggers=mtime",
-                        "--scheduler=greedy",
-                    )
-                )
+                peers.append(run_snakemake())
         print(
             f"{count:,} samples, two stages; the first run took {first.seconds:.0f} s. One added, 2 tasks:"
         )

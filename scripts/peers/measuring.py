@@ -35,6 +35,13 @@ def run(program: str, *arguments: str) -> Run:
         return Run(time.perf_counter() - start, int(peak.read()) / 1024, done.stdout)
 
 
+def run_snakemake(*arguments: str) -> Run:
+    """Runs it with its fastest settings."""
+    return run(
+        "snakemake", f"-c{CPUS}", "-q", "--rerun-triggers=mtime", "--scheduler=greedy", *arguments
+    )
+
+
 @contextlib.contextmanager
 def cluster(slots: int) -> Iterator[remuda.LocalCluster]:
     with (

@@ -19,6 +19,7 @@ mod fetch;
 mod lines;
 pub(crate) mod locality;
 mod mounted;
+mod omissions;
 pub(crate) mod placeholders;
 mod read_only;
 mod results;

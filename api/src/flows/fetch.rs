@@ -41,7 +41,7 @@ struct Fetch<'a> {
     /// By their paths from that folder.
     wanted: BTreeMap<Vec<u8>, Output>,
     record: BTreeMap<Vec<u8>, Written>,
-    /// Each keeps only one file from being fetched.
+    /// None of them keeps the other files from being fetched.
     problems: Vec<String>,
 }
 
@@ -170,7 +170,11 @@ impl Fetch<'_> {
         let client = self.client;
         let tasks = step.read_tasks(client)?;
         for job in &step.jobs {
-            let Some(whole) = find_job(client, *job)? else { continue };
+            let Some(whole) = find_job(client, *job)? else {
+                self.problems
+                    .push(format!("the job of {} was forgotten, or never submitted", step.name));
+                continue;
+            };
             let done =
                 RangeSet::from_iter(client.tasks_in(&whole, &|run| run.state == TaskState::Done)?);
             let mut unread = BTreeMap::from_iter(tasks.iter().filter_map(|task| {

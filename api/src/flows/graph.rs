@@ -272,6 +272,9 @@ impl Graph {
             Some(text) => {
                 let reference = Reference::parse(text)?;
                 let source = self.step_source(step, &reference, kind)?;
+                if key == "optional-input" {
+                    self.steps[source.step].check_may_make(&reference.pattern)?;
+                }
                 let has_rows = !self.steps[source.step].table.columns.is_empty();
                 may_have_many = gathers && has_rows
                     || reference.columns.is_some()
@@ -400,12 +403,12 @@ impl Graph {
             match name.split_once(':') {
             _ if step.has_column(name) || self.flow.variables.contains_key(name) => Ok(()),
             Some(("var", _)) => Err(Error::invalid(format!("{{{name}}} is not among the [vars]"))),
-            Some((form, input)) => match step.inputs.iter().find(|own| own.rule.name == input) {
+            Some((form @ ("input" | "inputs"), input)) => match step.inputs.iter().find(|own| own.rule.name == input) {
                 Some(own) if (own.rule.kind == InputKind::List) == (form == "inputs") => Ok(()),
                 Some(_) => Err(Error::invalid(format!("write either {{input:{input}}} or {{inputs:{input}}}"))),
                 None => Err(Error::invalid(format!("{{{name}}} names no input of the step"))),
             },
-            None => step.table.require(name).map(drop).map_err(|error| {
+            _ => step.table.require(name).map(drop).map_err(|error| {
                 error.with_hint("an input is {input:NAME}, a variable {var:NAME}, and the shell's own brace \\{")
             }),
         }

@@ -11,11 +11,11 @@ use node::logic::ranges::{gaps, joined};
 use node::placeholders::Values;
 use proto::flow::{self, TaskAddress};
 use proto::ids::{FileId, JobId};
-use proto::status::ErrorCode;
 use proto::tree::{Entry, Folder, Node};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::parts::Headers;
 use super::step::Get;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -34,6 +34,7 @@ pub(super) struct History {
     pub(super) runs: Vec<Run>,
     /// All jobs that may still exist, also those of runs that are no longer kept.
     pub(super) jobs: BTreeMap<JobId, KnownJob>,
+    pub(super) first_headers: Headers,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -56,6 +57,7 @@ pub(super) struct RunStep {
     pub(super) jobs: Vec<JobId>,
     pub(super) is_temporary: bool,
     pub(super) may_skip: bool,
+    pub(super) skip_codes: Vec<i32>,
     pub(super) has_pieces: bool,
     pub(super) gets: Vec<Get>,
     /// The file of its [`RunTask`]s.
@@ -72,6 +74,8 @@ pub(super) struct RunTask {
     pub(super) title: String,
     /// The columns that `get` uses.
     pub(super) values: Values,
+    /// The tree from which it has begun. Few tasks have one.
+    pub(super) checkpoint: Option<Box<FileId>>,
 }
 
 fn read<T: DeserializeOwned>(client: &Client, file: FileId) -> Result<T> {
@@ -217,11 +221,11 @@ impl History {
             } else {
                 client.cancel_tasks(&whole, &gaps(0..whole.task_count(), own))
             };
-            match cancelled {
-                // It has ended meanwhile.
-                Err(error)
-                    if error.code() == Some(ErrorCode::Invalid) || error.is_of_missing_job() => {}
-                cancelled => cancelled?,
+            // The masters refuse to cancel a job that has ended meanwhile.
+            if let Err(error) = cancelled
+                && find_job(client, job)?.is_some_and(|now| !now.summary().state.is_final())
+            {
+                return Err(error.into());
             }
         }
         Ok(())

@@ -8,7 +8,9 @@ use client::logic::jobs::Submission;
 use client::{Client, ClientError, TaskList};
 use node::placeholders::names;
 use proto::flow::{self, Content, StepPlan, TaskAddress, TaskPlan};
+use proto::ids::FileId;
 use proto::ids::JobId;
+use proto::name::Pointer;
 use proto::tree::{Entry, Folder, Node};
 
 use super::history::{History, RunStep, RunTask, file_entry};
@@ -101,17 +103,18 @@ impl<'a> NewRun<'a> {
             for part in inputs.iter().flatten() {
                 let Content::Files(stored) = &part.content else { continue };
                 for &flow::StoredFile { file, length, is_tree, .. } in stored {
-                    files.insert(file.to_string(), Node::File { file, length });
-                    // A small tree cannot be named by its UUID inside another one, so its entries are copied.
-                    if is_tree && let Vacant(entry) = files.entry(format!("{file}.tree")) {
-                        entry.insert(Node::Folder(self.client.read_tree(file)?));
-                    }
+                    self.add_kept(Pointer { is_tree, file, length }, &mut files)?;
                 }
+            }
+            let checkpoint = self.tasks[position][row].checkpoint;
+            if let Some(tree) = checkpoint {
+                self.keep_checkpoint(tree, &mut files)?;
             }
             let task = TaskPlan {
                 title: step.table.title(row, &titles),
                 values: self.planner.values(step, row),
                 piece: step.piece(row),
+                checkpoint,
                 inputs,
             };
             reused.push(None);
@@ -158,6 +161,38 @@ impl<'a> NewRun<'a> {
         })
     }
 
+    /// Adds a file or tree to the entries by which a job keeps it from garbage collection.
+    fn add_kept(
+        &self,
+        pointer: Pointer,
+        entries: &mut BTreeMap<String, Node>,
+    ) -> Result<(), ClientError> {
+        let Pointer { is_tree, file, length } = pointer;
+        // A small tree cannot be named by its UUID inside another one, so its entries are copied.
+        if is_tree && let Vacant(entry) = entries.entry(format!("{file}.tree")) {
+            entry.insert(Node::Folder(self.client.read_tree(file)?));
+        }
+        entries.insert(file.to_string(), Node::File { file, length });
+        Ok(())
+    }
+
+    fn keep_checkpoint(
+        &self,
+        tree: FileId,
+        entries: &mut BTreeMap<String, Node>,
+    ) -> Result<(), ClientError> {
+        let kept = self.client.get_bytes(tree).and_then(|bytes| {
+            let pointer = Pointer { is_tree: true, file: tree, length: bytes.len() as u64 };
+            self.client.keep(&pointer.into())?;
+            self.add_kept(pointer, entries)
+        });
+        match kept {
+            // Its task starts fresh, and says so.
+            Err(error) if error.is_of_gone_data() => Ok(()),
+            kept => kept,
+        }
+    }
+
     fn jobs_of(&self, position: usize) -> BTreeSet<JobId> {
         self.addresses[position].iter().flatten().map(|address| address.job).collect()
     }
@@ -181,6 +216,7 @@ impl<'a> NewRun<'a> {
         let tasks = self.tasks[position].iter().enumerate().map(|(row, task)| RunTask {
             key: task.key,
             token: task.token,
+            checkpoint: task.checkpoint.map(Box::new),
             address: self.addresses[position][row],
             title: step.table.title(row, &titles),
             values: fetched
@@ -194,6 +230,7 @@ impl<'a> NewRun<'a> {
             jobs: self.jobs_of(position).into_iter().collect(),
             is_temporary: step.spec.is_temporary,
             may_skip: step.may_skip,
+            skip_codes: step.spec.skip_codes.clone(),
             has_pieces: step.piece(0).is_some(),
             gets: step.gets.clone(),
             tasks_length: tasks.len() as u64,

@@ -1,13 +1,13 @@
 //! Says for each task which tasks and files it reads, and in which folders it sees them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use node::placeholders::{Values, fill, names};
 use proto::flow::{Content, InputKind, Part, StoredFile};
 
 use super::graph::{Graph, ROWS_INPUT};
 use super::step::{InputSource, Step, StepInput, StepSource};
-use super::table::{Role, Table, Wanted, folder_name};
+use super::table::{Column, Role, Table, Wanted, folder_name};
 use crate::error::{Error, Result};
 
 /// A task of the new run.
@@ -20,6 +20,9 @@ pub(super) struct TaskRef {
 /// Returns the file that a text names, with its indexes, or nothing if an optional one is absent.
 pub(super) type FindFile<'a> = &'a mut dyn FnMut(&str, bool) -> Result<Vec<StoredFile>>;
 
+/// The columns of each sheet, by the name of its file.
+pub(super) type Headers = BTreeMap<String, BTreeSet<String>>;
+
 /// How well a column names a row. Folders are named so, and a new column should not rename them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
@@ -28,12 +31,16 @@ enum Rank {
     Unused,
     /// It names a file, which may move.
     Path,
+    /// It is unused, and its sheet has got it after the first run.
+    Added,
 }
 
 #[derive(Debug)]
 pub(super) struct Parts<'a> {
     graph: &'a Graph,
     ranks: BTreeMap<String, Rank>,
+    /// Those of the earliest run since which no column was removed.
+    pub(super) first_headers: Headers,
 }
 
 /// What a task wants of one input. A step that is off passes it on to one of its own.
@@ -44,7 +51,7 @@ struct Wish<'a> {
 }
 
 impl<'a> Parts<'a> {
-    pub(super) fn of(graph: &'a Graph) -> Parts<'a> {
+    pub(super) fn of(graph: &'a Graph, earlier: &Headers) -> Parts<'a> {
         let mut ranks = BTreeMap::from([("path".to_owned(), Rank::Path)]);
         let mut set = |name: &str, rank: Rank| {
             let known = ranks.entry(name.to_lowercase()).or_insert(rank);
@@ -54,9 +61,7 @@ impl<'a> Parts<'a> {
             step.used.iter().for_each(|name| set(name, Rank::Used));
             for column in step.table.positions(Role::Key).map(|column| &step.table.columns[column])
             {
-                let is_named_so = ["sample", "id"].contains(&column.name.to_lowercase().as_str());
-                if is_named_so
-                    || step.groups.is_some()
+                if step.groups.is_some()
                     || column.origin.is_empty()
                     || column.origin.contains(&format!("{{{}}}", column.name))
                 {
@@ -73,28 +78,35 @@ impl<'a> Parts<'a> {
                 }
             }
         }
-        Parts { graph, ranks }
+        Parts { graph, ranks, first_headers: first_headers(graph, earlier) }
     }
 
-    /// Returns the columns that tell some rows apart. A single row gets the best one, if the flow uses that.
+    fn rank(&self, column: &Column) -> Rank {
+        let name = column.name.to_lowercase();
+        match self.ranks.get(&name) {
+            None if !self.first_headers[sheet_of(column)].contains(&column.name) => Rank::Added,
+            _ if name == "sample" || name == "id" => Rank::Identity,
+            rank => rank.copied().unwrap_or(Rank::Unused),
+        }
+    }
+
+    /// Returns the columns that tell some rows apart. A single row gets the best one.
     fn naming_columns(
         &self,
         table: &Table,
         rows: &[usize],
         is_fixed: &dyn Fn(usize) -> bool,
     ) -> Vec<usize> {
-        let rank = |column: &usize| {
-            self.ranks
-                .get(&table.columns[*column].name.to_lowercase())
-                .copied()
-                .unwrap_or(Rank::Unused)
-        };
+        let rank = |column: &usize| self.rank(&table.columns[*column]);
         let mut candidates =
             Vec::from_iter(table.positions(Role::Key).filter(|column| !is_fixed(*column)));
         candidates.sort_by_key(rank);
         let mut chosen = table.naming_columns(rows, &candidates);
         if chosen.is_empty() {
-            chosen.extend(candidates.first().filter(|column| rank(column) <= Rank::Used));
+            // Within a group, an unused column more likely describes the group than its one member.
+            let is_group = table.positions(Role::Key).any(is_fixed);
+            let worst = if is_group { Rank::Used } else { Rank::Unused };
+            chosen.extend(candidates.first().filter(|column| rank(column) <= worst));
         }
         chosen
     }
@@ -333,6 +345,25 @@ fn replacement<'a>(
             "give it otherwise = {{ {pattern:?} = \"INPUT\" }}, write optional-input, or give this step the same when"
         ))),
     }
+}
+
+fn sheet_of(column: &Column) -> &str {
+    column.origin.rsplit('/').next().unwrap_or_default()
+}
+
+fn first_headers(graph: &Graph, earlier: &Headers) -> Headers {
+    let mut headers = Headers::new();
+    for step in &graph.steps {
+        for column in step.base.columns.iter().chain(&step.table.columns) {
+            headers.entry(sheet_of(column).to_owned()).or_default().insert(column.name.clone());
+        }
+    }
+    for (sheet, header) in &mut headers {
+        if let Some(first) = earlier.get(sheet).filter(|first| first.is_subset(header)) {
+            header.clone_from(first);
+        }
+    }
+    headers
 }
 
 fn joined(one: &str, other: &str) -> String {

@@ -1,107 +1,19 @@
 //! Brings the facts about a flow's tasks to the decision in `client/src/reuse/steps.rs`.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::internal::{EarlierState, EarlierTasks, StepDecision, StepTask};
-use node::logic::range_set::RangeSet;
+use client::internal::{EarlierTasks, NewTask, StepDecision, StepTask, StepTerms};
 use node::placeholders::Values;
 use proto::digest::Digest;
-use proto::flow::{self, Part, StepRules, TaskAddress};
-use proto::ids::JobId;
-use proto::status::{BlockKind, TaskState};
+use proto::flow::{self, InputKind, Part, StepRules};
+use proto::status::BlockKind;
 
 use super::files::StoredFiles;
 use super::graph::{Graph, ROWS_INPUT};
-use super::history::{History, RunStep, each_result, find_job};
 use super::parts::{Parts, TaskRef};
 use super::step::Step;
 use super::table::{Role, Table};
-use crate::blocking::Cluster;
 use crate::error::Result;
-
-/// The tasks of one job of an earlier run.
-#[derive(Default)]
-struct EarlierJob {
-    usable: RangeSet,
-    unfinished: RangeSet,
-    running: RangeSet,
-}
-
-impl EarlierJob {
-    fn read(cluster: &Cluster, job: JobId, step: &RunStep) -> Result<Option<EarlierJob>> {
-        let client = cluster.client();
-        let Some(mut whole) = find_job(client, job)? else { return Ok(None) };
-        let mut found = EarlierJob::default();
-        // In this order, a task that ends meanwhile is in one of the sets.
-        if !whole.summary().state.is_final() {
-            let running = cluster.job_with_id(job.to_uuid()).running()?.tasks;
-            found.running = running.iter().map(|running| running.task..running.task + 1).collect();
-            let is_repaired = client.versions(&whole)?.iter().any(|version| *version > 1);
-            found.unfinished = client
-                .tasks_in(&whole, &|run| run.state == TaskState::Queued && !is_repaired)?
-                .into_iter()
-                .collect();
-            whole = client.whole(job)?;
-        }
-        found.usable = client.usable_tasks(&whole)?;
-        if step.may_skip && !found.usable.is_empty() {
-            each_result(client, &whole, |task, result| {
-                if result.report.lacks_failed {
-                    found.usable.remove(task..task + 1);
-                    found.unfinished.remove(task..task + 1);
-                }
-                Ok(())
-            })?;
-        }
-        Ok(Some(found))
-    }
-
-    fn state(&self, address: TaskAddress, history: &History) -> EarlierState {
-        if self.usable.contains(address.task) {
-            EarlierState::Done(address)
-        } else if self.unfinished.contains(address.task) {
-            let limits = history.jobs.get(&address.job).map_or(0, |known| known.limits);
-            EarlierState::Unfinished {
-                address,
-                limits,
-                is_running: self.running.contains(address.task),
-            }
-        } else {
-            EarlierState::Unusable
-        }
-    }
-}
-
-pub(super) fn read_earlier(
-    cluster: &Cluster,
-    history: &History,
-    lost: BTreeSet<u128>,
-) -> Result<EarlierTasks> {
-    let mut earlier = EarlierTasks::new(client::new_job_id()?.0, lost);
-    let mut jobs = BTreeMap::new();
-    let mut seen = BTreeSet::new();
-    for step in
-        history.runs.iter().flat_map(|run| &run.steps).filter(|step| seen.insert(step.tasks))
-    {
-        for job in &step.jobs {
-            if let Entry::Vacant(entry) = jobs.entry(*job) {
-                entry.insert(EarlierJob::read(cluster, *job, step)?);
-            }
-        }
-        for task in step.read_tasks(cluster.client())? {
-            let state = task
-                .address
-                .and_then(|address| Some(jobs[&address.job].as_ref()?.state(address, history)));
-            earlier.add(
-                task.key,
-                task.token,
-                state.unwrap_or(EarlierState::Gone { was_temporary: step.is_temporary }),
-            );
-        }
-    }
-    Ok(earlier)
-}
 
 /// A flow whose files all have their UUIDs.
 pub(super) struct Planner<'a> {
@@ -141,14 +53,12 @@ impl Step {
     }
 
     /// Returns true if a text of `--fresh` means this task.
-    pub(super) fn is_named_by(&self, graph: &Graph, row: usize, text: &str) -> bool {
-        if graph.steps.iter().any(|step| step.spec.name == text) {
-            return self.spec.name == text;
-        }
+    pub(super) fn is_named_by(&self, row: usize, text: &str) -> bool {
         let by_column = text.split_once('=').is_some_and(|(name, wanted)| {
             self.table.value(row, name).is_some_and(|value| value == wanted)
         });
         by_column
+            || self.spec.name == text
             || self.table.positions(Role::Key).any(|column| *self.table.rows[row][column] == *text)
     }
 }
@@ -181,7 +91,7 @@ impl Planner<'_> {
     /// Returns the tasks of each step. One that is off has none.
     pub(super) fn decide(&self, mut earlier: EarlierTasks) -> Result<Vec<Vec<StepTask>>> {
         loop {
-            let tasks = self.decide_each(earlier.clone())?;
+            let tasks = self.decide_each(&mut earlier)?;
             let lacking = self.lacking_outputs(&tasks)?;
             if lacking.is_empty() {
                 return Ok(tasks);
@@ -190,14 +100,24 @@ impl Planner<'_> {
         }
     }
 
-    fn decide_each(&self, mut earlier: EarlierTasks) -> Result<Vec<Vec<StepTask>>> {
+    fn decide_each(&self, earlier: &mut EarlierTasks) -> Result<Vec<Vec<StepTask>>> {
         let mut tasks = vec![Vec::<StepTask>::new(); self.graph.steps.len()];
         for (&position, template) in &self.fingerprints {
             let step = &self.graph.steps[position];
             let mut rules = step.rules();
             let has_gate = rules.inputs.extract_if(.., |rule| rule.name == ROWS_INPUT).count() > 0;
+            let terms = StepTerms {
+                is_temporary: step.spec.is_temporary,
+                skip_codes: std::mem::take(&mut rules.skip_codes),
+            };
+            // Only the last piece checks the bound, so the others keep their results when it changes.
+            let last_piece = rules.inputs.iter_mut().find_map(|rule| match &mut rule.kind {
+                InputKind::Piece { most } => Some(std::mem::take(most) - 1),
+                _ => None,
+            });
             let shared = flow::encode(&(template, rules));
-            let limits = step.limits();
+            let titles = self.parts.title_columns(&step.table);
+            let mut new_tasks = Vec::new();
             for row in 0..step.table.rows.len() {
                 let mut inputs = self.inputs(step, row, |read| tasks[read.step][read.row].token)?;
                 // A later `skip-on = "failure"` must not cost the results of the samples that have succeeded.
@@ -209,12 +129,18 @@ impl Planner<'_> {
                     self.values(step, row),
                     step.parameters(row),
                     step.piece(row),
+                    step.piece(row) == last_piece,
                     inputs,
                 ));
-                let is_fresh = !step.spec.reuses
-                    || self.fresh.iter().any(|text| step.is_named_by(self.graph, row, text));
-                tasks[position].push(earlier.decide(&[&shared, &own], limits, is_fresh));
+                let is_fresh =
+                    !step.spec.reuses || self.fresh.iter().any(|text| step.is_named_by(row, text));
+                new_tasks.push(NewTask::new(
+                    &[&shared, &own],
+                    step.table.title(row, &titles),
+                    is_fresh,
+                ));
             }
+            tasks[position] = earlier.decide(&new_tasks, &terms, step.limits());
         }
         Ok(tasks)
     }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::spec::StepSpec;
 use super::table::{Join, Table};
+use crate::error::{Error, Result};
 
 #[derive(Debug)]
 pub(super) struct Step {
@@ -93,6 +94,19 @@ impl Step {
             |outputs: &[String]| outputs.iter().any(|output| may_overlap(output, pattern));
         self.spec.optional_outputs.iter().any(|output| output == pattern)
             || any_fits(&self.spec.optional_outputs) && !any_fits(&self.spec.outputs)
+    }
+
+    /// Fails for a pattern that fits no output. As an optional input, it would always be absent.
+    pub(super) fn check_may_make(&self, pattern: &str) -> Result<()> {
+        let mut outputs = self.spec.all_outputs().map(String::as_str).chain(["stdout", "stderr"]);
+        if !self.spec.is_on
+            || pattern.is_empty()
+            || outputs.any(|output| may_overlap(output, pattern))
+        {
+            return Ok(());
+        }
+        Err(Error::invalid(format!("{} has no output {pattern:?}", self.spec.name))
+            .with_hint("correct the pattern, or add it to that step's optional-output"))
     }
 }
 

@@ -8,14 +8,15 @@ use client::{Client, Notes};
 use proto::description::ALL_CPUS;
 use serde::Serialize;
 
+use super::earlier::read_earlier;
 use super::fetch::check_paths;
 use super::file::FlowSpec;
 use super::files::NamedFiles;
 use super::graph::Graph;
 use super::history::{History, KnownJob, Run};
 use super::new_run::NewRun;
-use super::parts::Parts;
-use super::plan::{Planner, read_earlier};
+use super::parts::{Headers, Parts};
+use super::plan::Planner;
 use super::project::Project;
 use super::request::FlowFile;
 use super::run::FlowRun;
@@ -53,6 +54,8 @@ pub struct PlannedStep {
     pub name: String,
     /// The tasks that it submits.
     pub new: u64,
+    /// Those of them that go on from a checkpoint.
+    pub resumed: u64,
     /// Those that an earlier run has done.
     pub reused: u64,
     /// Those that an earlier run has begun, and that go on.
@@ -84,7 +87,7 @@ impl CheckedFlow {
     pub fn of(file: &FlowFile) -> Result<CheckedFlow> {
         let graph = Graph::of(FlowSpec::read(file)?)?;
         let project = Project::open(&graph.flow.folder, graph.flow.name.clone())?;
-        let parts = Parts::of(&graph);
+        let parts = Parts::of(&graph, &Headers::new());
         let mut files = NamedFiles::default();
         let mut templates = BTreeMap::new();
         for (position, step) in graph.steps.iter().enumerate().filter(|(_, step)| step.spec.is_on) {
@@ -113,9 +116,11 @@ impl CheckedFlow {
         }
         check_paths(&graph)?;
         for text in &file.fresh {
-            if !graph.steps.iter().any(|step| {
-                (0..step.table.rows.len()).any(|row| step.is_named_by(&graph, row, text))
-            }) {
+            if !graph
+                .steps
+                .iter()
+                .any(|step| (0..step.table.rows.len()).any(|row| step.is_named_by(row, text)))
+            {
                 return Err(Error::invalid(format!(
                     "{text:?} names no step and no row to run afresh"
                 )));
@@ -160,6 +165,7 @@ impl CheckedFlow {
             let sent = read_earlier(cluster, &history, lost.clone()).and_then(|earlier| {
                 let run = NewRun::of(client, &planner, planner.decide(earlier)?, &history)?;
                 let Some(prepared) = run.prepare(&templates, &mut lost)? else { return Ok(None) };
+                history.first_headers.clone_from(&planner.parts.first_headers);
                 self.send(&run, prepared, &mut history, round)?;
                 Ok(Some(summary(&planner, &run.tasks)))
             });
@@ -211,10 +217,11 @@ impl CheckedFlow {
             fingerprints.insert(*position, client.fingerprint_of_template(template)?);
         }
         let files = self.files.store(cluster, client, watcher)?;
+        let history = History::load(cluster.client(), &self.project.stored_name())?;
         Ok((
             Planner {
                 graph: &self.graph,
-                parts: Parts::of(&self.graph),
+                parts: Parts::of(&self.graph, &history.first_headers),
                 files,
                 fingerprints,
                 fresh: &self.fresh,
@@ -283,6 +290,7 @@ fn summary(planner: &Planner<'_>, tasks: &[Vec<StepTask>]) -> Vec<PlannedStep> {
         let mut planned = PlannedStep {
             name: step.spec.name.clone(),
             new: 0,
+            resumed: 0,
             reused: 0,
             continued: 0,
             is_dynamic,
@@ -298,7 +306,10 @@ fn summary(planner: &Planner<'_>, tasks: &[Vec<StepTask>]) -> Vec<PlannedStep> {
             let task =
                 pieces.find(|task| task.decision == StepDecision::Run).unwrap_or(&tasks[row]);
             match task.decision {
-                StepDecision::Run => planned.new += 1,
+                StepDecision::Run => {
+                    planned.new += 1;
+                    planned.resumed += u64::from(task.checkpoint.is_some());
+                }
                 StepDecision::Keep(_) => planned.continued += 1,
                 StepDecision::Reuse(_) | StepDecision::Omit => planned.reused += 1,
             }

@@ -75,10 +75,11 @@ impl Flow {
                 &|| Ok(cluster.clone()),
             )?;
         }
+        let client = cluster.client().reading_once(&self.sent.read_files);
         let mut imported = Vec::new();
-        self.waiting.iter_mut().try_for_each(|command| {
-            command.store_pending(cluster, cluster.client(), watcher, &mut imported)
-        })
+        self.waiting
+            .iter_mut()
+            .try_for_each(|command| command.store_pending(cluster, &client, watcher, &mut imported))
     }
 
     /// Uploads and submits the next job. Returns `None` after the last.

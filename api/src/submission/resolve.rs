@@ -121,11 +121,14 @@ impl Resolver<'_> {
             if !partly_read.contains(&job) {
                 dependencies.wait_for_success(job);
             }
-            dependencies.results.push(ReadResults {
-                path: path_as_text(&name, input.path())?,
-                name,
-                job,
-            });
+            let path = path_as_text(&name, input.path())?;
+            let task = path.split('/').next().unwrap_or_default();
+            let has_column =
+                node::placeholders::names(task).any(|name| name != "task" && name != "index");
+            if has_column && matches!(job, Needed::Step(_)) && command.local_list().is_some() {
+                command.notes.push(Code::TaskByNumber, [format!("the input {name:?} takes a task of {text} by its number, which another order of the rows changes; a flow joins by name")]);
+            }
+            dependencies.results.push(ReadResults { path, name, job });
         }
         Ok(())
     }

@@ -22,6 +22,7 @@ use crate::view::JobStatus;
 /// The commands of a flow that have their jobs.
 #[derive(Debug, Default)]
 pub(super) struct SentSteps {
+    pub(super) read_files: client::internal::ReadFiles,
     pub(super) jobs: Vec<JobId>,
     pub(super) results: EarlierJobs,
 }
@@ -87,9 +88,10 @@ impl Cluster {
         sent: &mut SentSteps,
         progress: &mut dyn FnMut(Transferred),
     ) -> Result<Job> {
+        let client = self.client().reading_once(&sent.read_files);
         let mut notes;
         let plan = loop {
-            let stored = command.store(self, self.client(), &sent.jobs, progress)?;
+            let stored = command.store(self, &client, &sent.jobs, progress)?;
             let accepted = stored.send(&sent.results);
             notes = stored.notes;
             match accepted {

@@ -19,6 +19,7 @@ use proto::segment::TaskOutputs;
 use proto::status::{Cause, JobState, OutputKind, TaskState};
 use proto::time::Duration;
 use remuda::view;
+use runner::flow::LastRun;
 use terminal::connect::{OrFail, cluster, job_to_read};
 use terminal::failure::Failure;
 use terminal::output::style::Stream;
@@ -33,7 +34,12 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// Prints the output of a whole job or of one task.
 pub(crate) fn run(flags: &Logs) -> Result<(), Failure> {
     let (job, task) = parse(&flags.job)?;
-    let cluster = cluster(&flags.cluster_args)?;
+    let flow =
+        flags.file.as_ref().map(|path| LastRun::find(path, &flags.cluster_args)).transpose()?;
+    let cluster = match &flow {
+        Some(flow) => flow.cluster().clone(),
+        None => cluster(&flags.cluster_args)?,
+    };
     let client = cluster.client();
     let handle = job_to_read(&cluster, job)?;
     let whole = handle.whole()?;

@@ -15,6 +15,9 @@ pub(crate) struct Logs {
     /// Job (UUID or unique prefix, name, or `last`), optionally with a task index, from 0
     #[arg(default_value = "last", value_name = "JOB[/TASK]")]
     pub(crate) job: String,
+    /// Look for the job where this flow has run last
+    #[arg(long, value_name = "FLOW", requires = "job")]
+    pub(crate) file: Option<std::path::PathBuf>,
     /// Keep printing until the end: output of a single task as it appears, of several tasks as each
     /// one ends
     #[arg(long, short)]

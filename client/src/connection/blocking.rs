@@ -17,7 +17,7 @@ use crate::connection::completion::{Pending, completion};
 use crate::connection::direct::DirectConnections;
 use crate::connection::service::{Caller, Command, Contact, ServiceHandle, Sink, StreamItem};
 use crate::error::ClientError;
-use crate::files::known_files::KnownFiles;
+use crate::files::known_files::{KnownFiles, ReadFiles};
 use crate::files::modes::Modes;
 use crate::files::protection::{LiveStamp, Protection};
 use crate::files::rehearsal::Rehearsal;
@@ -69,6 +69,7 @@ pub struct Client {
     /// Set in a client that only acts as if it stored and submitted.
     pub(crate) rehearsal: Option<Rehearsal>,
     known_files: Option<KnownFiles>,
+    read_files: Option<ReadFiles>,
     /// Set in a client that [protects](Client::protecting) all that it stores.
     protection: Option<Arc<Protection>>,
 }
@@ -98,7 +99,17 @@ impl Client {
 
     /// Reads a local file to compute its UUID and its blocks.
     pub fn plan_of(&self, path: &Path) -> Result<FilePlan, ClientError> {
-        self.known_files.as_ref().map_or_else(|| plan_file(path), |it| it.plan(path))
+        let read = || self.known_files.as_ref().map_or_else(|| plan_file(path), |it| it.plan(path));
+        self.read_files.as_ref().map_or_else(read, |files| files.plan(path, read))
+    }
+
+    /// Returns a client for one submission, which reads an unchanged file once for all its jobs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reading_once(&self, files: &ReadFiles) -> Client {
+        let mut client = self.with_replicas(0);
+        client.read_files = Some(files.clone());
+        client
     }
 
     /// The name of [`Client::set_timeout`] in release 0.1.0.
@@ -142,6 +153,7 @@ impl Client {
             wholes: Arc::default(),
             rehearsal: None,
             known_files: None,
+            read_files: None,
             protection: None,
         })
     }
@@ -191,6 +203,7 @@ impl Client {
             wholes: Arc::clone(&self.wholes),
             rehearsal: self.rehearsal.clone(),
             known_files: self.known_files.clone(),
+            read_files: self.read_files.clone(),
             protection: self.protection.clone(),
             terms: PutTerms { replica_count, ..self.terms },
             ..*self

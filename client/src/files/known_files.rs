@@ -1,9 +1,11 @@
 //! Remembers the blocks of all but small local files, so that an unchanged one is not read again. See
 //! `docs/internals/decisions/storage/known-files.md` for the reasons.
 
+use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File, Metadata};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use node::clock::time_of_day;
 use proto::digest::Digest;
@@ -26,6 +28,33 @@ const SMALL_BYTES: u64 = 256 << 10;
 /// The file systems on which each change sets a time from this machine's clock: ext4, XFS, Btrfs, ZFS
 /// and F2FS.
 const TRUSTED: [u32; 5] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010];
+
+/// At 1, the user vouches for the times on all file systems.
+const TRUST_VARIABLE: &str = "REMUDA_TRUST_FILE_TIMES";
+
+/// The files that one submission has read. It sees one state of each, on any file system.
+#[derive(Clone, Debug, Default)]
+#[doc(hidden)]
+pub struct ReadFiles(Arc<Mutex<BTreeMap<Vec<u8>, FilePlan>>>);
+
+impl ReadFiles {
+    pub(crate) fn plan(
+        &self,
+        path: &Path,
+        read: impl FnOnce() -> Result<FilePlan, ClientError>,
+    ) -> Result<FilePlan, ClientError> {
+        let Some(file) = path.metadata().ok().filter(Metadata::is_file) else { return read() };
+        // Some file systems give all files one inode.
+        let key = [&state_of(&file), path.as_os_str().as_encoded_bytes()].concat();
+        let plans = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = plans().get(&key) {
+            return Ok(known.clone());
+        }
+        let plan = read()?;
+        plans().insert(key, plan.clone());
+        Ok(plan)
+    }
+}
 
 /// A folder with at most 65,536 entries. Each is a checksum, and the manifest of one file or the UUID of its only block.
 #[derive(Clone, Debug)]
@@ -50,7 +79,9 @@ fn open_memorable(path: &Path) -> Option<(File, Metadata)> {
     let file = File::open(path).ok()?;
     let kind = rustix::fs::fstatfs(&file).ok()?.f_type;
     let metadata = file.metadata().ok()?;
-    TRUSTED.contains(&(kind as u32)).then_some((file, metadata))
+    let is_trusted = TRUSTED.contains(&(kind as u32))
+        || std::env::var_os(TRUST_VARIABLE).is_some_and(|value| value == "1");
+    is_trusted.then_some((file, metadata))
 }
 
 impl KnownFiles {

@@ -127,6 +127,8 @@ catalogue! {
         OtherOwner = "other_owner",
         /// A job file names a job that is not one of its own.
         OutsideJob = "outside_job",
+        /// A sheet of a job file names the tasks of another step by their numbers.
+        TaskByNumber = "task_by_number",
         /// A step of a flow has skipped some rows.
         Skipped = "skipped",
         /// A UUID means only a retry, or a job whose other parts stay.

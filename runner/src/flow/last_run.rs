@@ -86,6 +86,12 @@ impl LastRun {
         Ok(LastRun { run, cluster, file: quoted(&path.to_string_lossy()), worker: None, servers })
     }
 
+    /// Returns its cluster, whose servers stay while this exists.
+    #[must_use]
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
     pub fn print_status(&self, as_json: bool) -> Result<(), Failure> {
         let status = self.run.status()?;
         if as_json { json::print(&status) } else { output::print(&report::status(&status)) }
@@ -140,13 +146,9 @@ impl LastRun {
         match status.state {
             JobState::Done => Ok(()),
             JobState::Failed => {
-                let place = self.servers.as_ref().map(|servers| {
-                    format!(" --cluster {}", quoted(&servers.folder.to_string_lossy()))
-                });
                 let task = status.failed[0].task.as_deref().unwrap_or_default();
                 Err(Failure::failed(report::failure(&self.cluster, status)).hint(format!(
-                    "see all rows: remuda status --file {file}\n      see what it printed: remuda logs {task}{}\n      the next run keeps all that is done",
-                    place.unwrap_or_default()
+                    "see all rows: remuda status --file {file}\n      see what it printed: remuda logs --file {file} {task}\n      the next run keeps all that is done"
                 )))
             }
             state => Err(Failure::failed(format!("the flow {} is {state}", status.flow))

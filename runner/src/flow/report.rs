@@ -24,7 +24,11 @@ pub(super) fn planned(step: &PlannedStep) -> String {
         };
         parts.push(format!("{} to run{rows}", step.new));
     }
-    for (count, what) in [(step.reused, "reused"), (step.continued, "under way")] {
+    for (count, what) in [
+        (step.resumed, "of them from a checkpoint"),
+        (step.reused, "reused"),
+        (step.continued, "under way"),
+    ] {
         if count > 0 {
             parts.push(format!("{count} {what}"));
         }

@@ -174,11 +174,12 @@ fn mistakes_are_refused_with_their_lines() {
         try() { begin; step one true 'table = "s.csv"'; step two "$@"; flow >&2; grep -o 'line [0-9]*' said | cut -c6-; }
         {
             for key in 'input = "job:onee"' 'outputs = "x"' 'wen = false' 'mem = "much"' 'when = "{var:no}"' 'temporary = true'; do try true "$key"; done
+            try true 'optional-input = "job:one/typo"'; for name in 'input[0]' output:x vars:x; do try "echo {$name}" 'input = "x=s.csv"'; done
             try 'echo {nothing}'; try 'cat {input:x}' 'input = "x=job:one/stdout"'
             try true 'rows = "one"' 'input = "x={file}"'; try true 'rows = "one"' 'get = "stdout=same"'
             try true 'table = "t.csv"' 'input = "job:one"'; try true 'table = "t.csv"' 'input = "job:one[s]"'
         } | xargs; remuda jobs --json | tr -d ' \n'"#,
-        "9 9 9 9 9 9 8 9 10 10 10 10\n[]",
+        "9 9 9 9 9 9 9 8 8 8 8 9 10 10 10 10\n[]",
     );
 }
 
@@ -189,9 +190,12 @@ fn a_local_run_has_the_path_and_keeps_its_results_when_its_servers_end() {
         mkdir $top/bin; cp /bin/date $top/bin/mine; PATH=$top/bin:$PATH
         step one 'mine +%N; touch litter' 'get = "stdout=out"' 'cpus = 64'; flow; mv out first; await_end
         cd ..; mv project moved; cd moved; step two true; flow; cmp out first; ls | xargs
-        remuda status --file f.toml | sed -n 1p"#;
-    Cluster::home()
-        .prints(&format!("{FUNCTIONS}{script}"), "f.toml first out said\nflow f, run 2: done\n");
+        remuda status --file f.toml | sed -n 1p
+        step bad 'echo why; false'; flow; await_end; $(grep -o 'remuda logs.*' said)"#;
+    Cluster::home().prints(
+        &format!("{FUNCTIONS}{script}"),
+        "f.toml first out said\nflow f, run 2: done\nexit 1\nwhy\n",
+    );
 }
 
 #[test]
@@ -203,5 +207,68 @@ fn a_step_of_another_job_file_keeps_its_own_reuse() {
         for run in 1 2; do remuda submit --file f.toml --reuse=rows --wait 2>said; done | sort -u | wc -l
         grep -c 'none of these jobs\|means nothing\|name no file' said"#,
         "3\n3\n",
+    );
+}
+
+#[test]
+fn a_new_column_and_another_order_change_no_result() {
+    prints(
+        r#"step draw 'date +%N' 'table = "s.csv"' 'get = "stdout={name}"'
+        step all 'ls inputs/' 'input = "job:draw/stdout"' 'get = "stdout=all"'
+        printf 'name\na\n' >s.csv; flow; cat all; echo b >>s.csv; flow; cat a b >first
+        printf 'no,id,name\n1,x,a\n2,y,b\n' >s.csv; new; flow
+        printf 'no,id,name\n0,z,c\n1,x,b\n2,y,a\n' >s.csv; flow; xargs <all; cat a b | cmp - first"#,
+        "a\n\na b c\n",
+    );
+}
+
+#[test]
+fn other_bounds_and_skip_codes_keep_the_tasks_that_they_do_not_concern() {
+    prints(
+        r#"begin 'vars.most = 4' 'vars.code = 3'; step split 'touch p0 p00 p3' 'output = "p*"'
+        step each "echo {n} >>$top/log; exit {n}" 'each-file = "job:split/p{n}"' 'up-to = "{var:most}"' 'skip-on = ["{var:code}"]'
+        flow; flow --set most=9; flow --set most=2; flow --set code=4; sort $top/log | xargs"#,
+        "exit 1\nexit 1\n0 00 3 3\n",
+    );
+}
+
+#[test]
+fn the_next_run_goes_on_from_the_checkpoint_of_a_failed_task() {
+    prints(
+        r#"echo input >in
+        step long "test -e half || { echo begun >>$top/log; touch half; remuda checkpoint; }; test -e $top/ok; cat {input:in}" \
+            'checkpoint = "0s"' 'input = "in"' 'get = "stdout=out"'
+        flow; flow; remuda forget --file f.toml --older; remuda ring sweep --wait >&2
+        touch $top/ok; flow; grep -c 'from a checkpoint' said; cat out $top/log; flow --fresh long; wc -l <$top/log
+        remuda forget last >&2; remuda get --file f.toml 2>said || grep -c 'was forgotten' said"#,
+        "exit 1\nexit 1\n1\ninput\nbegun\n2\n1\n",
+    );
+}
+
+#[test]
+fn another_job_file_says_where_numbers_lose_data() {
+    prints(
+        r#"job() { printf '%s\n' '[[job]]' "name = '$1'" "command = ['sh', '-c', '$2']" "${@:3}"; }
+        printf 'normal\n0\n' >s.csv
+        {
+            job split '[ $REMUDA_INDEX = 1 ] || touch outputs/p0 outputs/p1 outputs/p2' 'array = "0-1"'
+            job all true 'param = { n = "0..2" }' 'input = ["p=job:split/0/p{n}"]'
+            job some true 'param = { n = "0..1" }' 'input = ["p=job:split/0/p{n}"]'
+            job list 'cat $REMUDA_PARTS/p' 'input = ["p=job:split"]'
+            job pairs true 'table = "s.csv"' 'input = ["p=job:split/{normal}/p0"]'
+        } >f.toml
+        remuda submit --file f.toml --wait 2>&1 | grep -o 'the last are p.\|lacks 1 done\|by its number' | sort"#,
+        "by its number\nlacks 1 done\nthe last are p2\n",
+    );
+}
+
+#[test]
+fn a_file_off_the_local_disk_is_read_once_or_trusted() {
+    prints(
+        r#"data=$(mktemp -p /dev/shm); trap "rm $data" EXIT; head -c 16M /dev/urandom >$data; export XDG_CACHE_HOME=$top/cache
+        for n in 1 2 3; do printf '%s\n' '[[job]]' "input = ['x=$data']" "command = ['echo', '$n']"; done >f.toml
+        reads() { sh -c 'remuda submit --file f.toml >&2; cat /proc/$$/io; true' | awk '/^rchar/ { print int($2 / 2^24) }'; }
+        reads >&2; reads; sleep 2; export REMUDA_TRUST_FILE_TIMES=1; reads; reads"#,
+        "1\n1\n0\n",
     );
 }

@@ -22,6 +22,7 @@ use super::dates::Dates;
 use super::error::{InputError, refused};
 use super::fetch::Fetch;
 use super::mounted::input_of;
+use super::omissions;
 use super::view::JobOutputsInput;
 use super::{Inputs, Shown, read_only};
 use crate::logic::job::JobSpec;
@@ -76,6 +77,7 @@ impl JobOutputsInput {
                 reader: Arc::new(ResultReader::new(whole.clone())),
                 tree: None,
                 gap,
+                omission: None,
                 is_exposed: false,
                 watch: OnceLock::new(),
                 may_mount: fetch.show.is_some() && !fetch.copies_results,
@@ -95,8 +97,12 @@ impl JobOutputsInput {
                     Some(tasks) => tasks.map_err(failed)?,
                 };
                 if input.path.is_empty() {
+                    results.omission =
+                        omissions::of_parts(spec, input, done.saturating_sub(tasks.len() as u64));
                     write_parts(tasks, &parts.join(&input.name)).map_err(trouble)?;
                 }
+            } else {
+                results.omission = omissions::of_pieces(spec, input, client, &results.reader);
             }
             all.push(results);
         }
@@ -222,6 +228,7 @@ impl JobOutputsInput {
             }
             note => notes.extend(note.into_iter().chain(self.gap.clone())),
         }
+        notes.extend(self.omission.clone().filter(|_| reader.0 == TaskIndex(0)));
         Ok(TaskResults { name, path: at, own_folder })
     }
 

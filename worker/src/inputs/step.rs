@@ -122,19 +122,18 @@ impl StepInputs {
 impl Search<'_> {
     /// Returns what the input means for a task that needs it. One part is enough.
     fn add_all(&mut self, parts: &[Part<TaskAddress>]) -> Result<Outcome, InputError> {
-        let is_later_piece =
-            matches!(self.rule.kind, InputKind::Piece { .. }) && self.piece > Some(0);
+        // One task speaks for all pieces that a row might have had: the last, whose key has the bound.
+        let is_silent =
+            matches!(self.rule.kind, InputKind::Piece { most } if self.piece != Some(most - 1));
         // A step that is off holds nothing back.
         let mut outcome = if parts.is_empty() { Outcome::Ran } else { Outcome::Unused };
         for part in parts {
             let of_part = match self.add(part) {
-                // The task of the first piece speaks for all that might have been.
-                Err(InputError::Job(Cause::NotStarted, _))
-                | Ok(Outcome::LeftOut | Outcome::Skipped { .. })
-                    if is_later_piece =>
-                {
+                Err(InputError::Job(Cause::NotStarted, _)) if is_silent => {
+                    self.report.lacks_failed = true;
                     Outcome::Unused
                 }
+                Ok(Outcome::LeftOut | Outcome::Skipped { .. }) if is_silent => Outcome::Unused,
                 of_part => of_part?,
             };
             if of_part == Outcome::Ran || outcome == Outcome::Unused {

@@ -80,6 +80,8 @@ pub(crate) struct JobOutputsInput {
     pub(super) tree: Option<(String, Arc<ResultTree>)>,
     /// Says how many tasks are missing from a folder of all results.
     pub(crate) gap: Option<String>,
+    /// The notice for its first task on results that the job passes over.
+    pub(super) omission: Option<String>,
     /// True if it is shared, and only its modes protect it.
     pub(crate) is_exposed: bool,
     /// Begins with the first task that could change such an input. `None` if Linux refuses it.

@@ -61,8 +61,15 @@ impl Setup {
         stage.fill_patterns(task.spec, &places)?;
         let view = prepared.view();
         let mut input_gaps = Vec::new();
+        // A retry may have another program, or be meant to start fresh.
+        let inherited = stage
+            .sources
+            .step
+            .as_ref()
+            .and_then(|step| step.checkpoint)
+            .filter(|_| description.retry.is_none());
         let mut checkpoint = match options.checkpoint {
-            Some(_) => Some(Resumed::fresh(task, surroundings(folder, view))?),
+            Some(_) => Some(Resumed::fresh(task, surroundings(folder, view), inherited)?),
             None => None,
         };
         let mut dates = Dates { latest: None };

@@ -12,6 +12,7 @@ use client::{Client, Selection};
 use node::placeholders::fill_arguments;
 use proto::description::{JobDescription, Program, Runtime};
 use proto::flow::{InputKind, Outcome, Report, Skip, StepRules};
+use proto::ids::FileId;
 use proto::ids::TaskIndex;
 use proto::limits::ARGUMENT_BYTES;
 use proto::segment::Output;
@@ -31,6 +32,7 @@ use crate::logic::verdict::End;
 pub(super) struct StepTask {
     pub(super) report: Report,
     pub(super) rules: StepRules,
+    pub(super) checkpoint: Option<FileId>,
     step: String,
     title: String,
     /// The values of its placeholders.
@@ -48,6 +50,7 @@ impl StepTask {
         let values = report.values.clone().into_iter().chain(task.values);
         let mut found = StepTask {
             rules: step.plan.rules.clone(),
+            checkpoint: task.checkpoint,
             step: step.plan.name.clone(),
             title: report.with_pieces(&task.title, " "),
             values: values.map(|(name, value)| (name, vec![value.into_bytes()])).collect(),

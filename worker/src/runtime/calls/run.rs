@@ -156,7 +156,7 @@ impl<'a> Run<'a> {
     ) -> Result<(), RunError> {
         if interpreter.environment.has_checkpoints {
             let folder = interpreter.folder();
-            let fresh = Resumed::fresh(&self.task, Surroundings::new(folder.places()))?;
+            let fresh = Resumed::fresh(&self.task, Surroundings::new(folder.places()), None)?;
             let mut resumed = fresh.restore(&self.context.client, folder, self.cancel)?;
             let note = resumed.note.take();
             self.saver = Some((

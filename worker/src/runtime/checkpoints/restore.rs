@@ -42,6 +42,8 @@ const CANCEL_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_mil
 pub(in crate::runtime) struct Resumed {
     /// All that the attempt's saves share, with the work that it inherits.
     pub(super) record: CheckpointSave,
+    /// The checkpoint of an equal task in an earlier run of its flow.
+    inherited: Option<FileId>,
     pub(in crate::runtime) surroundings: Surroundings,
     /// The time of the task's own inputs: that of its checkpoint, or else the attempt's start.
     pub(super) inputs_time: ModificationTime,
@@ -56,6 +58,7 @@ impl Resumed {
     pub(in crate::runtime) fn fresh(
         task: &Task<'_>,
         surroundings: Surroundings,
+        inherited: Option<FileId>,
     ) -> Result<Resumed, RunError> {
         let spec = task.spec;
         let version = client::checkpoint_version(&spec.description, &spec.options, &spec.program);
@@ -67,7 +70,7 @@ impl Resumed {
             ..CheckpointSave::default()
         };
         let inputs_time = time_ago(Duration::ZERO);
-        Ok(Resumed { record, surroundings, inputs_time, unchanged: None, note: None })
+        Ok(Resumed { record, inherited, surroundings, inputs_time, unchanged: None, note: None })
     }
 
     /// Returns the time for the task's own inputs, which get their places before the checkpoint is restored.
@@ -142,22 +145,21 @@ impl Resumed {
             let all =
                 client.latest_checkpoints(job, origin).map_err(|error| fetch_error(&error))?;
             let own = all.iter().find(|saved| saved.is_for(self.record.version_uuid));
-            let Some(own) = own else {
+            let Some(tree) = own.map(|own| own.tree_uuid.into()).or(self.inherited) else {
                 if all.is_empty() {
                     return Ok(None);
                 }
                 break "its checkpoint is from another program, arguments, variables, folder or owner, or from before --fresh";
             };
             // Even a fresh start inherits the work, so that its saves replace this checkpoint.
-            self.record.work_us = own.work_us;
-            if lost == Some(own.tree_uuid) {
+            self.record.work_us = own.map_or(0, |own| own.work_us);
+            if lost == Some(tree) {
                 break "storage has lost its checkpoint; see `remuda check`";
             }
-            match self.fetch(client, own.tree_uuid.into(), to).map_err(|error| fetch_error(&error))
-            {
+            match self.fetch(client, tree, to).map_err(|error| fetch_error(&error)) {
                 Ok(None) => break "a job that it reads has other results than at its checkpoint",
                 // Another attempt may have replaced it meanwhile.
-                Err(InputError::Job(..)) => lost = Some(own.tree_uuid),
+                Err(InputError::Job(..)) => lost = Some(tree),
                 fetched => return fetched,
             }
         };

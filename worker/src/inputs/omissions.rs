@@ -1,0 +1,42 @@
+//! Finds the results that a job passes over because it knows tasks and pieces only by their numbers.
+
+use client::{Client, ResultReader};
+use node::pattern::Pattern;
+use node::placeholders::fill_pattern;
+use node::text::first_few;
+use proto::description::ResultsInput;
+
+use crate::logic::job::JobSpec;
+
+/// Returns a notice if the job reads a list of parts that lacks done tasks.
+pub(super) fn of_parts(spec: &JobSpec, input: &ResultsInput, lacking_count: u64) -> Option<String> {
+    (spec.options.reads_parts && lacking_count > 0).then(|| {
+        format!("$REMUDA_PARTS/{} lacks {lacking_count} done tasks without output, so its lines do not match the rows; a flow gathers by name", input.name)
+    })
+}
+
+/// Returns a notice if a path such as `0/piece{n}` fits more files than the job has tasks.
+pub(super) fn of_pieces(
+    spec: &JobSpec,
+    input: &ResultsInput,
+    client: &Client,
+    reader: &ResultReader,
+) -> Option<String> {
+    let (task, name) = input.path.split_once('/').filter(|_| spec.description.retry.is_none())?;
+    // With `0/{name}`, a job chooses among all outputs.
+    let pattern = Some(fill_pattern(name, &Default::default())).filter(|pattern| pattern != "*")?;
+    let pattern = Pattern::new(&pattern);
+    // The tasks report an input that cannot be read.
+    let mut outputs = reader.outputs(client, task.parse().ok()?).ok()?;
+    client.expand(&mut outputs).ok()?;
+    outputs.retain(|output| pattern.matches(&output.name));
+    let surplus = outputs.get(spec.task_count as usize..).filter(|surplus| !surplus.is_empty())?;
+    let names = surplus.iter().map(|output| String::from_utf8_lossy(&output.name).into_owned());
+    Some(format!(
+        "{} files fit the input {:?}, but only {} tasks read one; the last are {}. In a flow, each-file takes all",
+        outputs.len(),
+        input.name,
+        spec.task_count,
+        first_few(names.collect())
+    ))
+}
