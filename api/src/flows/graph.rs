@@ -335,6 +335,20 @@ impl Graph {
             return Err(Error::invalid(format!("the rows of {name} have another origin than those of this step"))
                 .with_hint(format!("say which belong together: job:{name}[COLUMN], job:{name}[COLUMN={{OWN}}], or job:{name}[] for all")));
         }
+        let has_own_pieces = |one: &Table, other: &Table| {
+            one.positions(Role::Piece)
+                .any(|column| other.position(&one.columns[column].name).is_none())
+        };
+        if reference.columns.is_none()
+            && has_own_pieces(&step.table, &other.table)
+            && has_own_pieces(&other.table, &step.table)
+        {
+            return Err(Error::invalid(format!(
+                "the pieces of {} are not those of this step",
+                reference.step
+            ))
+            .with_hint("give one step each-file, and the others rows = \"STEP\""));
+        }
         if kind.is_none() {
             for name in names(&reference.pattern).filter(|name| !other.has_column(name)) {
                 step.table.require(name)?;
@@ -344,11 +358,23 @@ impl Graph {
         let may_lack =
             pattern.as_ref().is_some_and(|pattern| !pattern.is_empty() && other.may_lack(pattern));
         Ok(StepSource {
+            filter: self.filter_for(step, position).filter(|_| kind.is_none()),
             step: position,
             join: Join::new(&other.table, conditions),
             pattern,
             may_lack,
         })
+    }
+
+    /// See [`StepSource::filter`]. A step that has its rows from that parent knows the skips by itself.
+    fn filter_for(&self, reader: &Step, position: usize) -> Option<Join> {
+        let parent = reader
+            .parent
+            .filter(|parent| reader.groups.is_some() && self.steps[*parent].may_skip)?;
+        let mut lineage = std::iter::successors(Some(position), |step| self.steps[*step].parent);
+        let conditions = self.steps[position].table.shared_with(&reader.base);
+        let is_needed = !lineage.any(|step| step == parent) && !conditions.is_empty();
+        is_needed.then(|| Join::new(&reader.base, conditions))
     }
 
     /// Adds the files of `include`, and the project's scripts that the command names.
@@ -414,7 +440,13 @@ impl Graph {
         }
         };
         for position in 1..spec.words.len() {
-            for slot in slots(&spec.words, position).iter().filter(|slot| slot.is_surely_meant()) {
+            for slot in slots(&spec.words, position).iter().filter(|slot| {
+                slot.is_surely_meant()
+                    || slot
+                        .name
+                        .split_once(':')
+                        .is_some_and(|(name, rest)| rest == "q" && step.has_column(name))
+            }) {
                 check(slot.name).map_err(|error| spec.keys.locate(spec.command_key(), error))?;
             }
         }

@@ -300,6 +300,18 @@ impl<'a> Parts<'a> {
                 );
                 Content::Outputs { pattern: pattern.clone(), values, is_optional: source.may_lack }
             });
+            if let Some(filter) = &source.filter
+                && let [member] = filter.rows_with(&filter.wanted(&other.table, other_row))
+                && let Some(gate) = self.gate_of(step, *member)
+            {
+                let skips_failure = self.graph.steps[gate.step].spec.skips_failures;
+                wish.found.push(Part {
+                    folder: String::new(),
+                    task: Some(gate),
+                    skips_failure,
+                    content: Content::Nothing,
+                });
+            }
             let task = Some(TaskRef { step: source.step, row: other_row });
             wish.found.push(Part {
                 folder,
@@ -315,8 +327,10 @@ impl<'a> Parts<'a> {
 impl Wish<'_> {
     fn check_count(&self) -> Result<()> {
         let name = &self.asked.rule.name;
-        if self.asked.rule.kind == InputKind::Single && self.found.len() > 1 {
-            return Err(Error::invalid(format!("it matches {} rows", self.found.len())).with_hint(format!(
+        let count =
+            self.found.iter().filter(|part| !matches!(part.content, Content::Nothing)).count();
+        if self.asked.rule.kind == InputKind::Single && count > 1 {
+            return Err(Error::invalid(format!("it matches {count} rows")).with_hint(format!(
                 "write {{inputs:{name}}} for all of them, or give the step its own row with rows = \"STEP\""
             )));
         }

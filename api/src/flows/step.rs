@@ -54,6 +54,8 @@ pub(super) struct StepSource {
     pub(super) pattern: Option<String>,
     /// True if that is an optional output.
     pub(super) may_lack: bool,
+    /// For a reader of groups: finds the row of its parent that may have skipped each row of that step.
+    pub(super) filter: Option<Join>,
 }
 
 /// Says where outputs are fetched to. Runs store it.

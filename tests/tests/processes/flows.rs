@@ -272,3 +272,15 @@ fn a_file_off_the_local_disk_is_read_once_or_trusted() {
         "1\n1\n0\n",
     );
 }
+
+#[test]
+fn a_group_leaves_out_what_its_filter_has_skipped() {
+    prints(
+        r#"step make 'echo {s}{l}' 'param = { s = "a,b", l = "1,2" }'; step check '[ {s}{l} != a2 ]' 'rows = "make"' 'skip-on = 1'
+        step merge 'cat {inputs:x}' 'rows = "check"' 'group-by = "s"' 'input = "x=job:make/stdout"' 'get = "stdout={s}"'
+        flow; cat a b | xargs; step quoted 'echo {s:q}' 'rows = "make"'; flow
+        begin; step split 'touch p1' 'output = "p*"'; for name in x y; do step $name true 'each-file = "job:split/p*"'; done
+        step both 'cat {inputs:y}' 'rows = "x"' 'input = "y=job:y/stdout"'; flow; grep -c 'pieces of y' said"#,
+        "a1 b1 b2\nexit 2\nexit 2\n1\n",
+    );
+}

@@ -127,7 +127,8 @@ impl Search<'_> {
             matches!(self.rule.kind, InputKind::Piece { most } if self.piece != Some(most - 1));
         // A step that is off holds nothing back.
         let mut outcome = if parts.is_empty() { Outcome::Ran } else { Outcome::Unused };
-        for part in parts {
+        let mut parts = parts.iter();
+        while let Some(part) = parts.next() {
             let of_part = match self.add(part) {
                 Err(InputError::Job(Cause::NotStarted, _)) if is_silent => {
                     self.report.lacks_failed = true;
@@ -136,6 +137,13 @@ impl Search<'_> {
                 Ok(Outcome::LeftOut | Outcome::Skipped { .. }) if is_silent => Outcome::Unused,
                 of_part => of_part?,
             };
+            // Among files, a part without content is the filter of the next one.
+            if matches!(part.content, Content::Nothing) && self.rule.kind != InputKind::Gate {
+                if of_part == Outcome::Ran {
+                    continue;
+                }
+                parts.next();
+            }
             if of_part == Outcome::Ran || outcome == Outcome::Unused {
                 outcome = of_part;
             }
