@@ -61,6 +61,7 @@ nav:
           - guides/python/calls.md
           - guides/python/state.md
           - guides/python/stages.md
+          - guides/python/models.md
           - guides/python/data.md
           - guides/python/libraries.md
           - guides/python/machines.md

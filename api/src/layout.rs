@@ -15,6 +15,7 @@ use std::path::{Component, Path, PathBuf};
 
 use client::{JobTasks, OutputAt, output_at, output_path};
 use node::text::{first_few, is_url};
+use proto::description::RESULT_OUTPUT;
 use proto::description::{FOR_GET_FOLDER, PATH_BYTES, PlaceholderValues, substitute};
 use proto::segment::Output;
 use proto::status::OutputKind;
@@ -105,6 +106,11 @@ impl Scope {
 fn candidates(outputs: &[Output]) -> impl Iterator<Item = &Output> {
     let excluded = [OutputKind::Stdout, OutputKind::Stderr, OutputKind::Folder];
     outputs.iter().filter(move |output| !excluded.contains(&output.kind))
+}
+
+/// Returns true for the result of a call, and for its buffers and warnings.
+fn is_kept_for_call(name: &[u8]) -> bool {
+    name.strip_prefix(RESULT_OUTPUT).is_some_and(|rest| matches!(rest, [] | [b'.', ..]))
 }
 
 fn has_name(output: &Output, name: &OsStr) -> bool {
@@ -236,6 +242,7 @@ impl Layout {
         values: &PlaceholderValues,
         outputs: &[Output],
         choice: &Choice,
+        is_of_calls: bool,
     ) -> Result<Vec<(PathBuf, Output)>> {
         let path = self.path(task, values)?;
         let is_stream = |it: &Output| matches!(it.kind, OutputKind::Stdout | OutputKind::Stderr);
@@ -244,7 +251,14 @@ impl Layout {
             Some(name) => {
                 values.fill(name, PATH_BYTES).and_then(|it| output_at(outputs.to_vec(), &it))
             }
-            None if self.takes_all() => Some(OutputAt::Folder(files())),
+            None if self.takes_all() => {
+                let mut files = files();
+                // In a folder that all tasks share, these would clash.
+                files.retain(|file| {
+                    self.rest.contains(&b'{') || !is_of_calls || !is_kept_for_call(&file.name)
+                });
+                Some(OutputAt::Folder(files))
+            }
             None => self.choose_file(task, outputs, &path, choice)?.map(OutputAt::One),
         };
         Ok(match found {
@@ -427,7 +441,7 @@ mod tests {
             let values = places.values(0, 0);
             let mut choice = Choice::default();
             choice.observe(&outputs, &layout.path(0, &values)?);
-            let placed = layout.place(0, &values, &outputs, &choice)?;
+            let placed = layout.place(0, &values, &outputs, &choice, false)?;
             let shown =
                 placed.iter().map(|it| format!("{}>{}", name_of(&it.1).display(), it.0.display()));
             Ok::<_, Error>(Vec::from_iter(shown).join(" "))

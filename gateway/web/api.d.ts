@@ -435,6 +435,7 @@ export type Settings = {
   replicas?: number;
   resources?: Record<string, unknown>;
   retries?: number | null;
+  retry_delay?: number | string | null;
   secrets?: Array<string>;
   time_limit?: number | string | null;
   time_request?: number | string | null;

@@ -3145,6 +3145,9 @@ enum remuda_reason {
     REMUDA_REASON_AVOIDED = 25,
     /* The tasks have finished, and their outputs wait for storage that is away or full. */
     REMUDA_REASON_STORAGE = 26,
+    /* The tasks have failed, and wait for `--retry-delay`; the number is the seconds until the
+     * first may run. */
+    REMUDA_REASON_RETRY_DELAY = 27,
 };
 
 enum remuda_block_kind {

@@ -487,6 +487,8 @@ wire_enum! {
         Avoided = 25 "avoided",
         /// The tasks have finished, and their outputs wait for storage that is away or full.
         Storage = 26 "storage",
+        /// The tasks have failed, and wait for `--retry-delay`; the number is the seconds until the first may run.
+        RetryDelay = 27 "retry_delay",
     }
 }
 

@@ -33,7 +33,9 @@ if TYPE_CHECKING:
     from ._local import LocalCluster
     from ._lock import Lock
     from ._native import VERSION as __version__  # noqa: F401
+    from ._once import Once, once
     from ._output import TaskOutput
+    from ._reshaped import Rows
     from ._slurm import SlurmCluster
     from ._status import Status
     from ._stored import File, Ref
@@ -56,10 +58,12 @@ __all__ = [
     "Lock",
     "LockLost",
     "NotPicklable",
+    "Once",
     "Ref",
     "RemoteError",
     "RemudaError",
     "RemudaWarning",
+    "Rows",
     "SlurmCluster",
     "Status",
     "Task",
@@ -67,6 +71,7 @@ __all__ = [
     "as_completed",
     "current_task",
     "gather",
+    "once",
     "wait",
 ]
 
@@ -81,7 +86,9 @@ _MODULES = {
     "Job": "._job",
     "LocalCluster": "._local",
     "Lock": "._lock",
+    "Once": "._once",
     "Ref": "._stored",
+    "Rows": "._reshaped",
     "SlurmCluster": "._slurm",
     "Status": "._status",
     "Task": "._task",
@@ -89,6 +96,7 @@ _MODULES = {
     "as_completed": "._future",
     "current_task": "._task",
     "gather": "._future",
+    "once": "._once",
     "wait": "._future",
 }
 

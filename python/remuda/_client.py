@@ -8,6 +8,7 @@ import inspect
 import json
 import operator
 import os
+import pickle
 import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar
@@ -23,11 +24,12 @@ from ._flow import FlowRun
 from ._future import Future, gather
 from ._job import Job, interrupt_jobs
 from ._lock import Lock
-from ._on_worker._upstream import Source
 from ._options import OptionArguments, Options, StrPath
 from ._output import TaskOutput
 from ._packing import _remote
-from ._parts import Part, pieces_of, whole
+from ._padded_job import PaddedJob
+from ._parts import Part, whole
+from ._sending import _stages
 from ._sending._call import Call
 from ._sending._dispatcher import Dispatcher
 from ._sending._stream import Stream
@@ -39,9 +41,6 @@ if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
 T = TypeVar("T")
-
-# The masters let a job wait for this many others.
-_AWAITED_JOBS = 128
 
 
 # The calls of an interpreter share their connections to the worker's cluster; by connect_timeout.
@@ -149,6 +148,7 @@ class Client:
         checkpoint: the least time between two saves of `current_task().checkpoint()`.
         time_limit: for each attempt, in seconds or as "1h30m".
         retries: how often a failed task runs again. A lost worker costs no retry.
+        retry_delay: the wait before the first retry. It doubles with each further one.
         duplicate_after: a task that has run this many times as long as the median runs a second time.
         max_fails: a job stops after more failed tasks than this.
         max_crashes: a task fails after its worker has died this often while running it.
@@ -171,6 +171,9 @@ class Client:
         reuse: "tasks" runs only the calls that no earlier map of the same name has done with the same
             function and item at the same position; with "rows", items may move.
         after_each: a call of a map over a job starts as soon as its own argument is there.
+        batch: the function of a map takes a list of up to this many items, and returns a list as long.
+        depends: paths, patterns and other values that count for reuse and resume, though no call is seen
+            to read them.
         """
         client = object.__new__(Client)
         client._connector, client._options = self._connector, self._options.changed(options)
@@ -286,36 +289,31 @@ class Client:
                 raise ValueError("buffersize must be None or above 0")
             return Stream(self, fn, arguments, name, buffersize)._own()
         connection = self._connection()
-        _warn_of_single_result(arguments)
+        _stages.warn_of_single_result(arguments)
         named = (
             _resume.NamedMap(connection, name, resume) if name and not self._options.reuse else None
         )
-        sources = {} if named and named.needs_values else _sources(connection, arguments, resume)
-        arguments = Arguments(
-            arguments.form,
-            [it for at, it in enumerate(arguments.iterables) if at not in sources],
-            [Source(at, pieces_of(it._current_parts())) for at, it in sources.items()],
-            _followed(sources.values())
-            if self._options.after_each and arguments.form != "reduce"
-            else (),
-        )
+        sources: list[Job[Any]] = []
+        if not (named and named.needs_values):
+            arguments, sources = _stages.with_sources(self, arguments, bool(resume))
+        kind: type[Job[T]] = PaddedJob if arguments.is_padded else Job
         ended: Sequence[str] = ()
         if name and not named:
             reusing = _reuse.ReusingMap(connection, name, nested(self._options))
-            parts = reusing.submit(fn, arguments, [it._parts[0].job for it in sources.values()])
+            parts = reusing.submit(fn, arguments, [it._parts[0].job for it in sources])
             job = Job[T](self, parts, name, has_calls=True)
             job._taken = reusing.taken
             ended = reusing.ended
             job.id = uuid.UUID(parts[0].job) if parts else job.id
         elif named:
-            upstream = [(it._key or it._parts[0].job, it._parts[0].job) for it in sources.values()]
+            upstream = [(it._key or it._parts[0].job, it._parts[0].job) for it in sources]
             parts, key = named.submit(nested(self._options), fn, arguments, upstream)
-            job = Job[T](self, parts, name, has_calls=True)
+            job = kind(self, parts, name, has_calls=True)
             job._key, ended = key if resume else None, named.ended
             job.id = _resume.id_of(connection, parts) if parts else job.id
         else:
             job = self._map(fn, arguments, None, self._options)
-        job._sources, job._follows = list(sources.values()), bool(arguments.followed)
+        job._sources, job._follows = sources, bool(arguments.followed)
         return job._own(name_of(fn), ended)
 
     def _map(
@@ -332,7 +330,8 @@ class Client:
             with contextlib.suppress(ClusterError, ClusterNotFound):
                 calls.connection.jobs.cancel(job)
             raise
-        return Job(self, [Part.of(job, [(0, len(calls))])], name, has_calls=True)
+        kind: type[Job[T]] = PaddedJob if arguments.is_padded else Job
+        return kind(self, [Part.of(job, [(0, len(calls))])], name, has_calls=True)
 
     def submit_command(
         self,
@@ -436,7 +435,7 @@ class Client:
             file, named = _remote.file_of(connection, path, stored), stored.pointer
         elif os.path.isdir(path := os.path.abspath(path)):
             stored = Stored.by(connection, lambda files: files.put_folder(path, False, False))
-            file, named = File(connection, stored), stored.pointer
+            file, named = File(connection, stored, label=os.path.basename(path)), stored.pointer
         else:
             if os.path.exists(path) and not os.path.isfile(path):
                 raise ValueError(f"{path} is neither a file nor a folder")
@@ -459,6 +458,17 @@ class Client:
                 connection.files.set_name(name, named, lowest_round([stored.stamp]), None)
             file._stored().release()
             stored.release()
+        return file
+
+    def file(self, address: str) -> File:
+        """Returns the file or folder that is at "name:NAME/path" now."""
+        name, _, inside = address.removeprefix("name:").removeprefix("remuda://").partition("/")
+        connection = self._connection()
+        pointer, _ = connection.files.name(name)
+        # The name may move on before a job has the file.
+        stored = Stored(connection.address, *connection.files.keep(pointer))
+        file = File(connection, stored, label=name if pointer[2] else "") / inside
+        connection.files.look(pointer, file._inside)
         return file
 
     def download(
@@ -533,13 +543,15 @@ class Client:
         """
         connection = self._connection()
         found, parts, _ = whole(connection, str(job))
-        program, _ = connection.jobs.describe(found.id)
+        program, retried = connection.jobs.describe(found.id)
         resumed, key = _resume.parts_of(connection, found.id, program)
         if not resumed and (note := connection.library.part_note(found.id)):
             say("part_of_job", note)
         if note := connection.library.owner_note(str(job)):
             warn("other_owner", note)
-        handle = Job[Any](self, resumed or parts, found.name, program is not None)
+        is_padded = program and retried is None and pickle.loads(program).get("is_padded")
+        kind: type[Job[Any]] = PaddedJob if is_padded else Job
+        handle = kind(self, resumed or parts, found.name, program is not None)
         handle.id = (
             uuid.UUID(found.id) if str(job) == found.id else _resume.id_of(connection, parts)
         )
@@ -567,49 +579,6 @@ def _with(fn: Callable[..., T], kwargs: dict[str, Any]) -> Callable[..., T]:
         hint = f". Settings of the job go into client.options({options})" if options else ""
         raise TypeError(f"the other keywords go to {name_of(fn)}(), which {error}{hint}") from None
     return functools.partial(fn, **kwargs)
-
-
-def _warn_of_single_result(arguments: Arguments) -> None:
-    iterables = arguments.iterables if arguments.form == "map" else ()
-    if any(type(it) is Job and len(it) == 1 for it in iterables) and any(
-        operator.length_hint(it) > 1 or inspect.isgenerator(it) for it in iterables
-    ):
-        warn(
-            "map_items",
-            "a job among the iterables has one result, so the map ends after one call, as zip does. To "
-            "give that result to every call, pass it as a keyword: total=job.result()",
-        )
-
-
-def _sources(connection: Connection, arguments: Arguments, resume: object) -> dict[int, Job[Any]]:
-    """Returns, by their positions, the jobs whose results workers can read. This process reads the rest.
-
-    A map that resumes knows a job by its key. Without one, only the results say if the job is the same.
-    """
-    found = {
-        position: it
-        for position, it in enumerate(arguments.iterables)
-        if type(it) is Job
-        and it._parts
-        and it._has_calls
-        and it._connection.address == connection.address
-        and (it._key or not resume)
-    }
-    return found if sum(len(it._parts) for it in found.values()) <= _AWAITED_JOBS else {}
-
-
-def _followed(sources: Iterable[Job[Any]]) -> list[str]:
-    """Returns the jobs whose tasks have the positions of their results."""
-    followed = set()
-    for it in sources:
-        if len(it._parts) == 1 and it._connection.jobs.describe(it._parts[0].job)[1] is None:
-            followed.add(it._parts[0].job)
-        elif not it.status().has_ended:
-            say(
-                "part_of_job",
-                f"{it!r} has been retried or resumed, so the next stage waits for all of it",
-            )
-    return sorted(followed)
 
 
 def _write_whole(path: str, pieces: Iterable[bytes]) -> None:

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from . import _draws, _native, _runner, _scope, _task
+from ._batch_runner import runner_of
 from ._connection import Connection, local_clusters
 from ._errors import CallFailed, ClusterError, warn
 from ._on_worker import _checkpoint, _script
@@ -47,6 +48,7 @@ class _Agent:
         self._connection, self._folder = connection, tempfile.mkdtemp(prefix="remuda-debug-")
         atexit.register(shutil.rmtree, self._folder, ignore_errors=True)
         self.job, self.index, self.attempt, self.has_outputs = job, index, 0, False
+        self.is_spent = False
         self.scratch = os.path.join(self._folder, "scratch")
         self.outputs = os.path.join(self.scratch, "outputs")
         self.progress = os.path.join(self._folder, "progress")
@@ -103,7 +105,9 @@ def debug(connection: Connection, job: str, task: int, fresh: bool, trust_owner:
     with _settings.lent(variables, trees[:count], trees[count:]), _as_interpreter(sources, trees):
         os.chdir(agent.scratch)
         try:
-            value = _runner.Runner(agent, call.program).call_here(call.origin, call.item)
+            value = runner_of(agent, call.program, may_observe=False).call_here(
+                call.origin, call.item
+            )
         except ArgumentFailed as failure:
             text = "an argument has failed, so debug its call:\n{traceback}{hint}"
             raise CallFailed(text.format_map(failure.report), "input_failed") from None

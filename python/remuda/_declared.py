@@ -36,6 +36,9 @@ class LimitArguments(TypedDict, total=False):
     at_most: int | Mapping[str, int] | None
     # Run a failed task again up to this many times [default: 0]
     retries: int | None
+    # Wait this long before a task's first retry
+    # the wait doubles up to 64 times that [default: none]
+    retry_delay: float | str | datetime.timedelta | None
     # Start a second attempt of a task that has run this many times as long as the median
     # the first outcome counts [default: 0, never]
     duplicate_after: int | None
@@ -102,5 +105,6 @@ FORMS = {
     "checkpoint": "number",
     "at_most": "amounts",
     "retries": "whole",
+    "retry_delay": "number",
     "duplicate_after": "whole",
 }

@@ -23,9 +23,11 @@ from ._connection import Connection, Connector
 from ._display import _lookout, _notebook, _progress
 from ._display._echo import Echo
 from ._errors import ClusterError, ClusterNotFound, JobNotFound, say, tell, warn
+from ._on_worker._rows import Shape
 from ._options import Options, StrPath
 from ._output import Decoder, Entry, Failure, TaskOutput, unwrap
 from ._parts import Part, joined, whole
+from ._reshaped import Rows
 from ._status import Status
 
 if TYPE_CHECKING:
@@ -100,6 +102,8 @@ class Job(Generic[T]):
     The handle holds no results, so it can be read again. Iterating yields the results in the order
     of the items, and raises the exception of the first call that failed.
     """
+
+    _is_padded = False
 
     def __init__(
         self, client: JobClient, parts: list[Part], name: str | None, has_calls: bool | None = None
@@ -180,9 +184,12 @@ class Job(Generic[T]):
         return _notebook.titled(f"Job {self.id}", lambda: self.status()._repr_html_())
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Job, (self._client, self._parts, self.name, self._known_calls)
+        return type(self), (self._client, self._parts, self.name, self._known_calls)
 
     def __len__(self) -> int:
+        return self._task_count()
+
+    def _task_count(self) -> int:
         return sum(count for part in self._parts for _, count, _ in part.pieces)
 
     def __bool__(self) -> bool:
@@ -222,6 +229,20 @@ class Job(Generic[T]):
         """Returns the exit code, the streams and the files of one task. Waits only for that task."""
         decoder, task, entry = self._entry(index)
         return decoder.output(task, entry)
+
+    def flatten(self, *, up_to: int | None = None) -> Rows[Any]:
+        """Stands for the members of the results, which are lists. A failed call gives one failed row.
+
+        A map over them fails beyond `up_to` rows. The default is 100 for each call, and at least 100,000.
+        """
+        return self._rows().flatten(up_to=up_to)
+
+    def successes(self) -> Rows[T]:
+        """Stands for the results of the calls that have succeeded, in order."""
+        return self._rows().successes()
+
+    def _rows(self) -> Rows[T]:
+        return Rows(self, Shape())
 
     def debug(self, index: int, *, fresh: bool = False, trust_owner: bool = False) -> T:
         """Runs one call in this process, so that a debugger works. Returns its value, and records nothing.
@@ -299,6 +320,9 @@ class Job(Generic[T]):
                     self._check(deadline)
                 else:
                     yield chunk
+
+    def _in_order(self) -> Iterator[Chunk]:
+        return self._arrived(self._chunks(True), Deadline(None))
 
     def _check(self, deadline: Deadline) -> None:
         if deadline.left() <= 0:
@@ -446,7 +470,7 @@ class Job(Generic[T]):
         deadline, ticks = Deadline(timeout), self._listen()
         lookout = _lookout.Lookout(self._connection)
         with _Interruptible(self), _task.waiting(), contextlib.ExitStack() as stack:
-            show = _progress.display(stack, self.name, len(self)) if progress else None
+            show = _progress.display(stack, self.name, self._task_count()) if progress else None
             while True:
                 status = self.status()
                 if show:

@@ -10,7 +10,7 @@ import operator
 import os
 import types
 import uuid
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Callable, Literal, Union
 
 from . import _native, _released_options
@@ -39,6 +39,8 @@ class OptionArguments(JobArguments, total=False):
     echo: bool
     reuse: bool | Literal["tasks", "rows"] | None
     after_each: bool
+    batch: int | None
+    depends: object
 
 
 @dataclasses.dataclass(frozen=True, eq=False)
@@ -48,6 +50,14 @@ class Initializer:
     function: Callable[..., object]
     arguments: tuple[Any, ...]
     token: str = dataclasses.field(default_factory=lambda: uuid.uuid4().hex)
+
+
+@dataclasses.dataclass(frozen=True, eq=False)
+class Depends:
+    """What results depend on although no call is seen to read it: paths and patterns, and any values."""
+
+    paths: list[str]
+    values: list[object]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -76,11 +86,13 @@ class Options:
     # "job", "tasks" or "rows".
     reuse: str | None = None
     after_each: bool = False
+    batch: int | None = None
+    depends: Depends | None = None
 
     def __getstate__(self) -> dict[str, Any]:
         fields = {it.name: getattr(self, it.name) for it in dataclasses.fields(self)}
         # A captured client of an earlier run stays equal.
-        for name in ("reuse", "after_each"):
+        for name in ("reuse", "after_each", "batch", "depends"):
             if not fields[name]:
                 del fields[name]
         return _released_options.state_of(fields)
@@ -126,6 +138,8 @@ class Options:
     @functools.cached_property
     def for_futures(self) -> Options:
         """One call's failures must not cancel the other calls of its job."""
+        if self.batch:
+            raise ValueError("batch needs many items at once: use map")
         return self.for_many_jobs.changed({"max_fails": None})
 
     def changed(self, arguments: Mapping[str, Any], keywords: type = OptionArguments) -> Options:
@@ -280,9 +294,25 @@ def _after_each(value: Any) -> bool:
     return bool(value)
 
 
+def _depends(value: Any) -> Depends | None:
+    if value is None:
+        return None
+    depends = Depends(paths=[], values=[])
+    for one in value if isinstance(value, (list, tuple, set, Iterator)) else [value]:
+        if not isinstance(one, (str, os.PathLike)):
+            depends.values.append(one)
+        elif "://" in (path := os.fspath(one)):
+            depends.paths.append(path)
+        else:
+            depends.paths.append(os.path.abspath(os.path.expanduser(path)))
+    return depends
+
+
 _READERS: dict[str, Any] = {
     "reuse": reused_unit,
     "after_each": _after_each,
+    "batch": lambda value: None if value is None else _whole(value, 1, 100_000),
+    "depends": _depends,
     "env": _env,
     "image": _software,
     "conda": _software,

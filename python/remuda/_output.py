@@ -11,24 +11,23 @@ import bisect
 import contextlib
 import dataclasses
 import functools
+import pathlib
 import pickle
-import re
 import types
 from concurrent.futures import CancelledError
 from typing import Any, Union
 
 from ._connection import Connection
 from ._errors import CallExited, CallFailed, RemoteError, RemoteTraceback, add_note, warn
-from ._on_worker._parcels import ERROR, RESULT, Pointer
-from ._rebuild import load_result
+from ._on_worker._parcels import ERROR, RESULT, Pointer, is_remudas, outputs_at
+from ._rebuild import load_result, load_with_paths
 from ._records import Outcome
-from ._stored import File, Stored, read_pieces, read_whole
+from ._stored import File, Stored, active_packer, read_pieces, read_whole, store_bytes
 
 # The outputs of a task: its result's pickle if it left nothing else, or the path, kind and content
 # of each, with True if its middle is missing.
 Entry = Union[bytes, list[tuple[str, str, Union[bytes, Pointer], bool]]]
 
-_OWN = re.compile(r"error\.pickle|result\.pickle(\.\d+|\.warnings)?")
 
 # An exception quotes this much of the end of a task's standard error.
 _QUOTED_BYTES = 4000
@@ -65,7 +64,7 @@ class TaskOutput:
                 connection, it if isinstance(it, bytes) else Stored(connection.address, it, None)
             )
             for path, kind, it, _ in outputs
-            if kind == "file" and not (has_calls and _OWN.fullmatch(path))
+            if kind == "file" and not (has_calls and is_remudas(path))
         }
 
     @functools.cached_property
@@ -96,6 +95,51 @@ class TaskOutput:
         return f"<remuda.TaskOutput returncode={self.returncode} files={list(self.files)}>"
 
 
+class ReturnedFile(File):
+    """An output whose path a call has returned. As in earlier releases, it also acts as that path."""
+
+    def __init__(
+        self, connection: Connection, path: str, name: str, files: dict[str, bytes | Pointer]
+    ) -> None:
+        self._connection = connection
+        self._inside = "" if name == "." else name
+        self._label = ""
+        self._path = pathlib.Path(path)
+        self._files = files
+
+    @functools.cached_property
+    def _content(self) -> Stored:  # type: ignore[override]
+        """A tree, in which the files keep their names."""
+        small = {
+            name: Stored.by(self._connection, store_bytes(content))
+            for name, content in self._files.items()
+            if isinstance(content, bytes)
+        }
+        edits: list[tuple[str, Pointer | bool]] = [
+            (name, small[name].pointer if isinstance(content, bytes) else content)
+            for name, content in self._files.items()
+        ]
+        folder = [(self._inside, True)] if self._inside else []
+        return Stored.by(self._connection, lambda files: files.edit(None, edits or folder))
+
+    def _resolve(self) -> bytes | Pointer | None:
+        return self._files.get(self._inside)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return super().__reduce__() if active_packer() else (pathlib.Path, (str(self._path),))
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._path, name) if name[0] != "_" else object.__getattribute__(self, name)
+
+    def __fspath__(self) -> str:
+        return str(self._path)
+
+    __str__ = __fspath__
+
+    def __repr__(self) -> str:
+        return f"<remuda.File {self._inside} of a call>"
+
+
 class Decoder:
     """Decodes the entries of one job. `label` names the job in errors."""
 
@@ -119,6 +163,9 @@ class Decoder:
         ):
             self._outcomes, at = self.connection.jobs.outcomes(self._job, task), 0
         return self._outcomes[at][2:] if self._outcomes else ("cancelled", "none", 0)
+
+    def is_done(self, task: int, entry: Entry) -> bool:
+        return self._outcome(task, entry)[0] == "done"
 
     def output(self, task: int, entry: Entry) -> TaskOutput:
         state, _, returncode = self._outcome(task, entry)
@@ -155,7 +202,12 @@ class Decoder:
             {RESULT: entry} if isinstance(entry, bytes) else {path: it for path, _, it, _ in entry}
         )
         if state == "done":
-            return self._result(task, contents)
+            files = (
+                contents
+                if isinstance(entry, bytes)
+                else {path: it for path, kind, it, _ in entry if kind == "file"}
+            )
+            return self._result(task, files)
         if self.has_calls and ERROR in contents:
             return Failure(self._exception(task, self._fetch(contents[ERROR])))
         if cause == "none":
@@ -176,8 +228,14 @@ class Decoder:
         while (name := f"{RESULT}.{len(buffers)}") in contents:
             buffers.append(self._fetch(contents[name]))
         data = self._fetch(contents[RESULT])
+
+        def open_path(path: str, stored: Pointer | None, name: str) -> object:
+            if stored:
+                return pathlib.Path(path)
+            return ReturnedFile(self.connection, path, name, outputs_at(contents, name))
+
         try:
-            return load_result(data, buffers)
+            return load_with_paths(data, buffers, open_path)
         except Exception as cause:
             error = pickle.UnpicklingError(
                 f"cannot rebuild the result of task {task} of {self._label} in this process: "

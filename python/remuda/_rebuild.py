@@ -6,6 +6,7 @@ Stored results name these functions, so their names and arguments never change.
 from __future__ import annotations
 
 import contextlib
+import contextvars
 import functools
 import io
 import linecache
@@ -247,6 +248,26 @@ def _released_class(make: Callable[..., type], *arguments: Any) -> type:
         return found
     key = (token, None, arguments[2] if is_enum else name, module == _scope.MAIN, ())
     return copy_class(key, make, (*arguments[:-2], None, None))
+
+
+# Set while a result is loaded whose files are at hand. It takes the arguments of `returned_path`.
+path_opener: contextvars.ContextVar[Any] = contextvars.ContextVar("path_opener", default=None)
+
+
+def returned_path(text: str, stored: tuple[str, int, bool] | None, name: str) -> Any:
+    """A path inside a stored input of the call, or else inside its outputs."""
+    import pathlib
+
+    opener = path_opener.get()
+    return opener(text, stored, name) if opener else pathlib.Path(text)
+
+
+def load_with_paths(data: Any, buffers: Any, opener: Any) -> Any:
+    token = path_opener.set(opener)
+    try:
+        return load_result(data, buffers)
+    finally:
+        path_opener.reset(token)
 
 
 def load_result(data: bytes | bytearray | Any, buffers: Any = ()) -> Any:

@@ -13,19 +13,30 @@ import types
 from pickle import dumps, loads
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
-from . import _draws, _task
+from . import _draws, _once, _task
 from ._errors import ClusterError, NotPicklable
 from ._on_worker import _checkpoint, _notices, _parcels, _script, _tally
 from ._on_worker._folder import Folder
+from ._on_worker._health import Health
 from ._on_worker._imports import imports
-from ._on_worker._parcels import CALL, ERROR, PACKED_BYTES, PICKLE, RESULT, WARNINGS, unpack
+from ._on_worker._parcels import (
+    CALL,
+    ERROR,
+    PACKED_BYTES,
+    PICKLE,
+    RESULT,
+    WARNINGS,
+    Outcome,
+    unpack,
+)
+from ._on_worker._rows import Unused
 from ._on_worker._script import Script
 from ._packing import _settings
 from ._packing._constant import ATOMS
 
 if TYPE_CHECKING:
+    from ._on_worker._returned import OutputPickler
     from ._on_worker._upstream import Reader
-    from ._packing._pickler import ResultPickler
 
 # The calls of `submit` in one job may come from several states of the script.
 _KEPT_SCRIPTS = 8
@@ -90,7 +101,7 @@ def _forget_last_job() -> None:
 class Runner:
     """Runs the calls of one job. `program` is the pickled header from `_submission.py`."""
 
-    def __init__(self, agent: _task.Agent, program: bytes) -> None:
+    def __init__(self, agent: _task.Agent, program: bytes, may_observe: bool = True) -> None:
         header = loads(program)
         if not _task.code_folders:
             _task.code_folders += sys.path[: len(header["code"])]
@@ -100,25 +111,41 @@ class Runner:
             imports.after("multiprocessing.spawn", _script.pass_to_children)
         _task.agent, _task.header = agent, header
         _notices.begin_job()
+        if may_observe and header.get("is_observed"):
+            from ._on_worker._observer import Observer
+
+            observer = _task.observer = _task.observer or Observer(agent)
+            observer.begin_job()
+            # Other jobs pay nothing, and have no cycle that would keep their globals.
+            vars(self)["call"] = lambda index, item: observer.end_call(
+                Runner.call(self, index, item)
+            )
         if os.environ.get(_checkpoint.VARIABLE):
             # The interpreter has one call, and a checkpoint may have brought outputs.
             agent.has_outputs = True
             _checkpoint.defer_sigterm()
+            _task.note_unseen("what calls have read before a checkpoint", "code")
         self._agent, self._header = agent, header
         self._numbers: range | None = header["numbers"]
         self._items: list[bytes] | None = header["items"]
         self._folder = Folder(agent, header["in_place"], header["workdir"])
         self._scripts = _scripts_of(agent.job, setup := header["setup"])
         self._readers: list[Reader] | None = None
-        self._pickler: ResultPickler | None = None
+        self._pickler: OutputPickler | None = None
         # The function, if calls need nothing but to share it. The first call is a careful one.
         self._function: Callable[..., Any] | None = None
         self._shared: Callable[..., Any] | None = None
         self._is_first = True
+        self._health = Health(header)
+        # True once a careful call has its arguments.
+        self._has_begun = False
         # Imports happen here, so that they do not count against the first call's time limit.
         try:
             script = self._script(setup)
             function, is_plain = script.function(header["function"])
+            if type(function) is _once.Once:
+                is_plain = True
+                function.get()
         except BaseException:
             # Each call tries again and reports the error.
             return
@@ -126,7 +153,7 @@ class Runner:
         if is_plain and self._folder.is_empty and not needs_care:
             self._shared = function
 
-    def call(self, index: int, item: bytes) -> bytes | tuple[bool, dict[str, Any]]:
+    def call(self, index: int, item: bytes) -> Outcome:
         """Returns a small pickle, or whether the call failed and the files to write."""
         try:
             if self._items is not None:
@@ -148,9 +175,18 @@ class Runner:
                 return data if len(data) <= PACKED_BYTES else (False, {RESULT: data})
             return self._pickled(value)
         except BaseException as error:
-            from ._on_worker._report import report
+            if self._function or self._has_begun:
+                self._agent.is_spent = self._health.note_failure(self._scripts.values())
+            # The next call is a careful one, which notes its success.
+            self._function = None
+            return self._failed(error)
 
-            return True, {ERROR: report(error)}
+    def _failed(self, error: BaseException) -> Outcome:
+        if type(error) is Unused:
+            return error.result()
+        from ._on_worker._report import report
+
+        return True, {ERROR: report(error)}
 
     def call_here(self, index: int, item: bytes) -> Any:
         """Returns the value of a call, or lets its exception pass."""
@@ -179,6 +215,7 @@ class Runner:
 
     def _call_carefully(self, index: int, item: bytes) -> Any:
         header, kwargs = self._header, {}
+        self._has_begun = False
         if header["needs"] and not hasattr(self._agent, "results"):
             raise ClusterError(
                 f"this worker has release 0.2.0, which lacks {header['needs']}: upgrade it"
@@ -193,22 +230,44 @@ class Runner:
             _parcels.future_results[:] = unpack(results) if results else ()
             args, kwargs = unpack(arguments)
             _parcels.future_results.clear()
-        elif header["sources"]:
-            args = self._with_results(index, [] if self._numbers else list(unpack(item)))
         else:
-            args = (self._numbers[index],) if self._numbers else unpack(item)
+            args = self._arguments(index, item)
+        return self._call_in(script, function, args, kwargs)
+
+    def _arguments(self, index: int, item: bytes) -> Any:
+        """Returns those of a call of a map."""
+        if self._items is not None:
+            item = self._items[index]
+        if self._header["sources"]:
+            return self._with_results(index, [] if self._numbers else list(unpack(item)))
+        return (self._numbers[index],) if self._numbers else unpack(item)
+
+    def _call_in(
+        self, script: Script, function: Callable[..., Any], args: Any, kwargs: dict[str, Any]
+    ) -> Any:
         self._folder.enter(script.folder)
         before = _tally.of(script.variables(), function) if self._is_first else None
+        attributes = (
+            _tally.attributes_of(function)
+            if self._is_first and self._header.get("is_map")
+            else None
+        )
+        self._has_begun = True
         try:
             if script.raises_warnings:
-                return _settings.call_strictly(
+                value = _settings.call_strictly(
                     script.settings, lambda: _watched(function, args, kwargs)
                 )
-            return _watched(function, args, kwargs)
+            else:
+                value = _watched(function, args, kwargs)
+            self._health.note_success()
+            return value
         finally:
             script.watch.check(_notices.note_once)
             if before:
                 _tally.compare(before, _tally.of(script.variables(), function))
+            if attributes is not None:
+                _tally.check_loaded(attributes, function)
             self._is_first, self._function = False, None if script.watch else self._shared
 
     def _with_results(self, index: int, args: list[Any]) -> Any:
@@ -218,15 +277,26 @@ class Runner:
 
             self._readers = [Reader(self._agent, it) for it in unpack(self._header["sources"])]
         form = self._header["form"]
+        if form == "count":
+            return [self._readers[0].counts()]
+        errors: list[Exception] = []
         for reader in self._readers:
-            args.insert(reader.position, reader.all() if form == "reduce" else reader.result(index))
-        return args[0] if form == "starmap" else args
+            try:
+                args.insert(
+                    reader.position, reader.all() if form == "reduce" else reader.result(index)
+                )
+            except Exception as error:
+                errors.append(error)
+        if errors:
+            # As with `zip`, the shortest source ends the rows.
+            raise min(errors, key=lambda error: getattr(error, "row_count", float("inf")))
+        return tuple(args[0]) if form == "starmap" else args
 
-    def _pickled(self, value: Any) -> bytes | tuple[bool, dict[str, Any]]:
+    def _pickled(self, value: Any) -> Outcome:
         if self._pickler is None:
-            from ._packing._pickler import ResultPickler
+            from ._on_worker._returned import OutputPickler
 
-            self._pickler = ResultPickler(PACKED_BYTES + 1)
+            self._pickler = OutputPickler(self._agent)
         try:
             data, buffers = self._pickler.dumps(value)
         except Exception as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import fnmatch
 import os
 import pickle
 import posixpath
@@ -120,9 +121,13 @@ def read_whole(connection: Connection, content: bytes | Pointer) -> bytes:
 _local = threading.local()
 
 
+def active_packer() -> Packer | None:
+    return getattr(_local, "packer", None)
+
+
 def current_packer(value: object) -> Packer:
     """Returns the packer that is pickling `value`."""
-    packer: Packer | None = getattr(_local, "packer", None)
+    packer = active_packer()
     if packer is None:
         raise TypeError(f"a {type(value).__name__} can be pickled only as an argument of a call")
     return packer
@@ -171,6 +176,8 @@ class Packer:
         # The positions of the futures among the arguments; None makes pickling wait for their results.
         self.futures: dict[Any, int] | None = None
         self._known = known
+        # Those that are costly to make, by their objects.
+        self.reductions: dict[object, tuple[Any, ...]] = {}
         self._arrays: list[StoredArray] = []
 
     def refer(self, stored: Stored) -> Pointer:
@@ -287,16 +294,57 @@ class File:
     `folder / "name"` is an entry of a folder.
     """
 
-    def __init__(self, connection: Connection, content: Stored | bytes, inside: str = "") -> None:
+    def __init__(
+        self, connection: Connection, content: Stored | bytes, inside: str = "", label: str = ""
+    ) -> None:
         self._connection = connection
         self._content = content
         self._inside = inside
+        # The name of the folder, by which reuse pairs it with that of an earlier run.
+        self._label = label
+
+    @property
+    def name(self) -> str:
+        """The last part of its path."""
+        return posixpath.basename(self._inside) or self._label
 
     def __truediv__(self, path: str | os.PathLike[str]) -> File:
         inside = posixpath.normpath(posixpath.join(self._inside, os.fspath(path)))
         if inside.startswith("/") or inside.split("/")[0] == "..":
             raise ValueError(f"{os.fspath(path)!r} leads out of the folder")
-        return File(self._connection, self._content, "" if inside == "." else inside)
+        return File(self._connection, self._content, "" if inside == "." else inside, self._label)
+
+    def glob(self, pattern: str) -> list[File]:
+        """Returns the entries that match a pattern such as "**/*.jpg", sorted by their paths.
+
+        As in a shell, `*` passes over hidden names.
+        """
+        if pattern.startswith("/") or not (
+            parts := [it for it in pattern.split("/") if it not in ("", ".")]
+        ):
+            raise ValueError(f'{pattern!r} is no pattern inside the folder, such as "*.txt"')
+        if self._resolve() is not None:
+            raise NotADirectoryError(f"{self!r} is a file")
+        return [self / path for path in sorted(set(self._matches("", parts)))]
+
+    def _matches(self, folder: str, parts: list[str]) -> Iterator[str]:
+        part, *rest = parts
+        if part == "**":
+            yield from self._matches(folder, rest or ["*"])
+            rest = parts
+        for entry in self._connection.files.look(self._stored().pointer, (self / folder)._inside)[
+            1
+        ]:
+            if not fnmatch.fnmatchcase(entry.name, part) or (entry.name[0] == "." != part[0]):
+                continue
+            path = posixpath.join(folder, entry.name)
+            if not rest:
+                yield path
+            elif entry.kind == "directory":
+                yield from self._matches(path, rest)
+
+    def __lt__(self, other: File) -> bool:
+        return self._inside < other._inside
 
     def read_bytes(self) -> bytes:
         """Fetches the whole file."""
@@ -318,7 +366,11 @@ class File:
         return self._content
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _parcels.path_of, (current_packer(self).refer(self._stored()), self._inside)
+        return _parcels.path_of, (
+            current_packer(self).refer(self._stored()),
+            self._inside,
+            self._label,
+        )
 
     def __deepcopy__(self, memo: object) -> File:
         return self

@@ -26,6 +26,7 @@ class Agent(Protocol):
     outputs: str
     progress: str
     has_outputs: bool
+    is_spent: bool
 
     def path(self, file: str, length: int, is_tree: bool) -> str: ...
     def results(self, job: str, start: int, end: int) -> list[dict[str, Any]]: ...
@@ -37,12 +38,22 @@ class Agent(Protocol):
 # The runner sets these in an interpreter of a worker. `header` is that of the current job.
 agent: Agent | None = None
 header: dict[str, Any] = {}
+# The `Observer` in the interpreters of a map with reuse or resume.
+observer: Any = None
 
 # The folders with the code of the interpreter's jobs.
 code_folders: list[str] = []
 
 # The runner calls these before the current call ends.
 before_end: set[Callable[[], None]] = set()
+
+
+def note_unseen(what: str, reach: str) -> None:
+    """Records something that reads past the observer. See `_reads.py` for `reach`."""
+    if observer:
+        from ._reads import UNSEEN, Read
+
+        observer.share(Read(UNSEEN, what, reach))
 
 
 def _leave_call() -> None:

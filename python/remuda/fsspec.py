@@ -20,7 +20,7 @@ from fsspec.implementations.local import make_path_posix
 from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.transaction import Transaction
 
-from . import _native
+from . import _native, _reads, _task
 from ._client import Client
 from ._errors import warn
 from ._on_worker._parcels import Pointer
@@ -45,6 +45,11 @@ _HARMLESS = {
 
 def _error(code: int, path: str) -> OSError:
     return OSError(code, os.strerror(code), f"remuda://{path}")
+
+
+def _observe(kind: str, path: str, state: str) -> None:
+    if _task.observer:
+        _task.observer.add(_reads.Read(kind, _reads.STORED + path, state), sys._getframe())
 
 
 def _warn_of_ignored(options: dict[str, Any]) -> None:
@@ -113,7 +118,9 @@ class RemudaFileSystem(AbstractFileSystem):
             try:
                 own, entries = self._files.look(self._files.name(name)[0], inside)
             except (FileNotFoundError, ValueError):
+                _observe(_reads.CONTENT, path, _reads.ABSENT)
                 raise _error(errno.ENOENT, path) from None
+        _observe(_reads.STATUS, path, own.uuid)
         details = [
             {"name": f"{path}/{entry}".strip("/"), "type": kind, "size": size, "uuid": file}
             for entry, kind, size, file in (own, *entries)
@@ -283,6 +290,8 @@ class RemudaFileSystem(AbstractFileSystem):
 
     def ls(self, path: str, detail: bool = True, **kwargs: Any) -> list[Any]:
         own, entries = self._look(path)
+        names = (entry["name"].rpartition("/")[2] for entry in entries)
+        _observe(_reads.LISTING, own["name"], _reads.of_names(names))
         listed = entries if own["type"] == "directory" else [own]
         return listed if detail else [entry["name"] for entry in listed]
 
@@ -290,6 +299,7 @@ class RemudaFileSystem(AbstractFileSystem):
         details = self.info(path)
         if details["type"] != "file":
             raise _error(errno.EISDIR if details["type"] == "directory" else errno.ELOOP, path)
+        _observe(_reads.CONTENT, details["name"], details["uuid"])
         return details["uuid"], details["size"], False
 
     def _apply(self, changes: list[_Change], exclusive: list[str] | None = None) -> None:
@@ -297,6 +307,11 @@ class RemudaFileSystem(AbstractFileSystem):
         for path, content, stamp in changes:
             name, _, inside = self._strip_protocol(path).partition("/")
             by_name.setdefault(name, []).append((inside, content, stamp))
+            written = self._strip_protocol(path)
+            # The folders above it come with it.
+            while written:
+                _observe(_reads.WRITE, written, "")
+                written = written.rpartition("/")[0]
         for name, own in by_name.items():
             while not self._move(name, own, exclusive or []):
                 pass

@@ -45,6 +45,7 @@ struct CallsJob {
     interpreter: String,
     client_interpreter: String,
     fresh: bool,
+    batch_size: u32,
     program: Vec<u8>,
     code: Vec<PointerTuple>,
     files: Vec<PointerTuple>,
@@ -108,6 +109,7 @@ impl Jobs {
         options.start =
             in_place.map_or(Start::Scratch, |it| Start::InPlace(it.into_os_string().into_vec()));
         settings.apply(&mut description, &mut options);
+        options.batch_size = job.batch_size;
         for other in &job.after {
             // A call whose argument is missing fails by itself, so the other calls need not wait.
             options.after.push(After { job: id(other)?, is_any_end: true });

@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use client::{Arrival, output_path};
 use proto::description::RESULT_OUTPUT;
+use proto::ids::JobId;
 use proto::segment::{Output, OutputContent};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -41,7 +42,14 @@ impl Results {
     fn next<'py>(&self, py: Python<'py>, longest: f64) -> PyResult<Bound<'py, PyAny>> {
         let results = self.results.clone();
         let longest = seconds(longest);
-        match self.link.run(py, move |client| Ok(results.next(client, longest)))? {
+        let next = move |client: &client::Client| {
+            let Some(mut arrival) = results.next(client, longest)? else { return Ok(None) };
+            for task in &mut arrival.outputs {
+                client.expand(&mut task.outputs).map_err(|error| (vec![arrival.job], error))?;
+            }
+            Ok::<_, (Vec<JobId>, client::ClientError)>(Some(arrival))
+        };
+        match self.link.run(py, move |client| Ok(next(client)))? {
             Ok(None) => Ok(py.None().into_bound(py)),
             Ok(Some(arrival)) => {
                 (arrival.job.to_string(), arrival.tasks.start, entries(py, arrival)?)

@@ -94,6 +94,8 @@ mistakes! {
     EarlyUpload = "early-upload" Pipeline "before its large outputs are stored",
     /// A worker takes an outage of storage for its own, and gives finished outputs up.
     ImpatientUpload = "impatient-upload" Pipeline "because storage was away or full",
+    /// A submission loses its delay before retries.
+    LostDelay = "lost-delay" Pipeline "a retry waits for its delay",
     /// A concurrency limit reaches the balancer one too high.
     LooseLimit = "loose-limit" Pipeline "no more tasks run than a limit allows",
     /// An auxiliary treats the group's epoch as its own.

@@ -190,6 +190,8 @@ fn plan(rng: &mut Rng, place: usize, number: u128, may_write: bool) -> JobPlan {
         // Long tasks on one GPU would not fit in the time after the faults end.
         gpus: u64::from(longest <= Duration::from_millis(5) && noop.seed.is_multiple_of(2)),
         lends: noop.seed.is_multiple_of(5),
+        retry_delay: (retries > 0 && noop.seed % 23 < 6).then_some(Duration::from_millis(500)),
+        batch_size: if noop.seed % 29 < 4 { 16 } else { 0 },
         reuses: may_write && noop.seed % 13 < 3,
         ..JobPlan::new(job, after, noop, 1_000)
     }

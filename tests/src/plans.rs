@@ -29,6 +29,9 @@ pub(crate) struct JobPlan {
     pub(crate) noop: Noop,
     /// The number of retries of a failed task.
     pub(crate) retries: u32,
+    pub(crate) retry_delay: Option<Duration>,
+    /// The tasks that a slot gets together, or 0.
+    pub(crate) batch_size: u32,
     /// The number of tasks.
     pub(crate) task_count: u64,
     /// The delay between the job's acceptance and its cancellation, if any.
@@ -75,6 +78,8 @@ impl JobPlan {
             after,
             noop,
             retries: 0,
+            retry_delay: None,
+            batch_size: 0,
             task_count,
             cancel_after: None,
             cancels_tasks: false,
@@ -129,6 +134,8 @@ impl JobPlan {
         options.after_each.extend(self.awaits.filter(|_| self.follows));
         options.at_most.extend(self.at_most.map(|count| (String::new(), count)));
         options.releases.extend(self.releases);
+        options.retry_delay = self.retry_delay;
+        options.batch_size = self.batch_size;
         options.duplicate_after = self.duplicate_after;
         options.second_memory_bytes = second_memory_bytes;
         options.checkpoint = self.has_checkpoints.then_some(Duration::ZERO);
@@ -152,6 +159,7 @@ impl JobPlan {
                 Some(InjectedBug::EarlyRelease) if self.is_temporary => Some(self.job),
                 _ => self.releases,
             },
+            retry_delay: self.retry_delay.filter(|_| planted != Some(InjectedBug::LostDelay)),
             needs_success: self.needs_success && planted != Some(InjectedBug::PassedFailure),
             at_most: self
                 .at_most

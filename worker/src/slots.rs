@@ -15,6 +15,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use proto::ids::TaskIndex;
 use proto::time::{Duration, Instant};
 
+use crate::logic::bisection::Bisection;
 use crate::logic::capacity::DeviceVariables;
 use crate::logic::job::JobSpec;
 use crate::logic::{Event, PIECE, STALL, TaskEnd};
@@ -64,6 +65,8 @@ struct Slot {
     cancel: Option<Cancel>,
     /// The number of the piece's tasks whose result was not taken yet.
     left: u64,
+    /// True if those run together, so that none is taken back.
+    has_batch: bool,
     /// The time when the slot got the piece or a result was last taken.
     moved_at: Instant,
     /// The loan state that the event loop last saw.
@@ -110,12 +113,25 @@ impl Slots {
             let shared = Arc::new(Shared::default());
             let thread = std::thread::Builder::new().name(format!("slot {number}"));
             let wake = WakeAtEnd(wake.clone());
-            let line =
-                SlotChannel { shared: shared.clone(), wake, loans: loans.clone(), is_lent: false };
+            let line = SlotChannel {
+                shared: shared.clone(),
+                wake,
+                loans: loans.clone(),
+                is_lent: false,
+                bisection: Bisection::default(),
+            };
             let run = Executor { number, clock, runtimes: Runtimes::new(context.clone()), line };
             let thread = Some(thread.spawn(move || run.run())?);
             let moved_at = clock.now();
-            Ok(Slot { shared, thread, cancel: None, left: 0, moved_at, is_lent: false })
+            Ok(Slot {
+                shared,
+                thread,
+                cancel: None,
+                left: 0,
+                has_batch: false,
+                moved_at,
+                is_lent: false,
+            })
         };
         let mut slots =
             Slots { clock, slots: Vec::new(), look_at: None, start_slot: Box::new(start_slot) };
@@ -160,6 +176,7 @@ impl Slots {
         let cancel = Cancel::new(thread.thread().clone());
         slot.cancel = Some(cancel.clone());
         slot.left = tasks.end - tasks.start;
+        slot.has_batch = spec.options.batch_size > 0;
         slot.moved_at = self.clock.now();
         if slot.left > 1 {
             self.look_at.get_or_insert(slot.moved_at + PIECE);
@@ -207,7 +224,7 @@ impl Slots {
                 slot.left = 0;
                 given_up.push(number);
             }
-            is_long_piece_out |= slot.left > 1;
+            is_long_piece_out |= slot.left > 1 && !slot.has_batch;
             drop(state);
             if slot.thread.as_ref().is_some_and(JoinHandle::is_finished)
                 && let Some(Err(panic)) = slot.thread.take().map(JoinHandle::join)
@@ -224,7 +241,8 @@ impl Slots {
     /// predecessors.
     pub fn take_back(&mut self) -> Option<Event<'static>> {
         let now = self.clock.now();
-        let stalled = |slot: &Slot| slot.left > 1 && now.since(slot.moved_at) >= STALL;
+        let stalled =
+            |slot: &Slot| slot.left > 1 && !slot.has_batch && now.since(slot.moved_at) >= STALL;
         for (slot, number) in self.slots.iter_mut().zip(0..) {
             if !stalled(slot) {
                 continue;
@@ -290,6 +308,7 @@ struct SlotChannel<W: Fn()> {
     shared: Arc<Shared>,
     wake: WakeAtEnd<W>,
     loans: Arc<Loans>,
+    bisection: Bisection,
     is_lent: bool,
 }
 
@@ -319,6 +338,10 @@ impl<W: Fn()> RemainingTasks for SlotChannel<W> {
         self.shared.state().ends.append(ends);
     }
 
+    fn bisection(&mut self) -> &mut Bisection {
+        &mut self.bisection
+    }
+
     fn lend(&mut self) -> Result<(), String> {
         let Loans { left, limit } = &*self.loans;
         let take = || left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |it| it.checked_sub(1));
@@ -346,6 +369,7 @@ impl<W: Fn()> Executor<W> {
             // The time of day may jump, so read it once per piece and use the monotonic clock from
             // there.
             let epoch = time_of_day() - Duration(self.clock.now().0);
+            self.line.bisection = Bisection::default();
             let mut next = self.next_task(&piece, None);
             while let Some(index) = next {
                 let spec = piece.spec.as_ref();

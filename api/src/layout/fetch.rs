@@ -9,6 +9,7 @@ use client::{Client, Lineage, Notes, content_id, local_id, output_length};
 use node::logic::numbering::Numbering;
 use node::text::first_few;
 use proto::description::PlaceholderValues;
+use proto::description::Runtime;
 use proto::ids::JobId;
 use proto::segment::Output;
 use proto::status::{OutputKind, TaskState};
@@ -27,6 +28,7 @@ struct Fetch<'a> {
     provenance: Provenance,
     layouts: &'a [Layout],
     places: Places<'a>,
+    is_of_calls: bool,
     /// One for each layout.
     rules: Vec<Rule>,
 }
@@ -93,7 +95,11 @@ impl Job {
         let summary = whole.summary();
         let places = Places::of(&tasks, layouts)?;
         let provenance = Provenance::of(client, whole)?;
-        let mut fetch = Fetch { client, whole, provenance, layouts, places, rules: Vec::new() };
+        let description =
+            client.whole_description(client.describe_fully(whole.id())?.0.description)?;
+        let is_of_calls = matches!(description.runtime, Runtime::Calls(_));
+        let mut fetch =
+            Fetch { client, is_of_calls, whole, provenance, layouts, places, rules: Vec::new() };
         let done = client.tasks_in(whole, &|run| run.state == TaskState::Done)?;
         fetch.rules = fetch.choose(&done)?;
         let done_count: u64 = done.iter().map(|run| run.end - run.start).sum();
@@ -273,7 +279,13 @@ impl Fetch<'_> {
         self.read_outputs(tasks, |task, values, outputs| {
             for (position, layout) in self.layouts.iter().enumerate() {
                 let selected = self.rules[position].scope.select(outputs);
-                let placed = layout.place(task, values, &selected, &self.rules[position].choice)?;
+                let placed = layout.place(
+                    task,
+                    values,
+                    &selected,
+                    &self.rules[position].choice,
+                    self.is_of_calls,
+                )?;
                 visit(position, task, outputs, placed)?;
             }
             Ok(())

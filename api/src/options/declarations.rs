@@ -162,6 +162,8 @@ declare! {
         at_most: Kind::Caps => options.at_most, at_most;
         /// Run a failed task again up to this many times
         retries: COUNT, default "0" => job.retries, retries(u32);
+        /// Wait this long before a task's first retry; the wait doubles up to 64 times that
+        retry_delay: Kind::Time, default "none" => options.retry_delay, retry_delay(Duration);
         /// Start a second attempt of a task that has run this many times as long as the median; the
         /// first outcome counts
         duplicate_after: COUNT, default "0, never"

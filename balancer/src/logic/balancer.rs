@@ -210,6 +210,7 @@ impl Balancer {
         let grace = self.role.as_ref().and_then(GroupRole::grace_deadline);
         let moved = self.tasks.moved_deadline();
         let mut deadlines = vec![self.masters.next_deadline(), silence, grace, moved];
+        deadlines.push(self.tasks.delay_ends.first().map(|(end, _)| *end));
         if self.was_dispatching {
             deadlines.push(self.wants_recall.then_some(self.recall_from));
             deadlines.push(self.locality_due);
@@ -410,6 +411,9 @@ impl Balancer {
         }
         let is_primary = self.role.as_ref().is_some_and(GroupRole::is_primary);
         if self.tasks.end_moved(now, is_primary) {
+            self.replan = Replan::Everyone;
+        }
+        if self.tasks.end_delays(now) {
             self.replan = Replan::Everyone;
         }
         self.end_doubt_in_place(now);

@@ -197,7 +197,7 @@ impl Balancer {
         let near = |job: &JobTasks| {
             let count = |worker: &WorkerView| {
                 let site = Site::of(job.near.is_by_worker(), worker.worker, worker.machine);
-                Some((site, job.near.count(site)?))
+                Some((site, job.batches_of(job.near.count(site)?)))
             };
             match only {
                 PlanScope::Near => workers.iter().map(count).collect::<Option<_>>(),
@@ -219,7 +219,7 @@ impl Balancer {
         // Jobs that share a limit take its remaining room in queue order.
         let mut usage = self.tasks.usage();
         let planned = planned.filter_map(|(id, job, size, barred)| {
-            let count = job.waiting.open_count_of(size).min(usage.capacity(job));
+            let count = job.waiting.open_batches(size, job.batch_size).min(usage.capacity(job));
             usage.add(job, count);
             (count > 0).then_some((id, job, size, count, barred))
         });
@@ -235,7 +235,7 @@ impl Balancer {
                 pending_count,
                 near: near(job).filter(|_| size == MemorySize::First),
                 fetches_ahead: job.fetches_ahead,
-                busy_count: job.busy_count(),
+                busy_count: job.batches_of(job.busy_count()),
                 served: job.served(),
                 // Do not prefetch limited or large tasks: one that waits at a worker would keep another
                 // from running.
@@ -257,6 +257,7 @@ impl Balancer {
         let Some(role) = &self.role else { return };
         let Some(job) = self.tasks.job(dispatch.job) else { return };
         let size = dispatch.size;
+        let batch_size = job.batch_size;
         let sequence = if job.second_memory_bytes > 0 { size.mark(sequence) } else { sequence };
         let may_hand_back = self.may_hand_back(now, job, size, dispatch.worker);
         // The mark of a possible overlap holds for a whole run.
@@ -284,13 +285,16 @@ impl Balancer {
                 stage: DispatchState::Busy,
                 locality,
             };
-            let Some((tasks, dispatched)) =
-                self.tasks.dispatch(dispatch.job, left.min(longest_run), meant, entry)
-            else {
+            let Some((tasks, dispatched)) = self.tasks.dispatch(
+                dispatch.job,
+                left.saturating_mul(batch_size).min(longest_run),
+                meant,
+                entry,
+            ) else {
                 break;
             };
             let count = tasks.end - tasks.start;
-            left -= count;
+            left -= count.div_ceil(batch_size);
             self.counters.dispatched += count;
             match dispatched.locality {
                 Locality::Any => {}

@@ -4,6 +4,7 @@
 //! it lists everything that must change before the task can be dispatched.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use node::display::format_bytes;
 use node::logic::explanations::{Capacity, TaskReason, explain_reply};
@@ -121,20 +122,18 @@ impl Balancer {
         // List the workers with the most tasks first, in case there are too many to report.
         reasons.sort_by_key(|why| std::cmp::Reverse(why.task_count));
         let mut all = Vec::new();
-        for (is_in_doubt, size) in
-            [(true, None), (false, Some(MemorySize::First)), (false, Some(MemorySize::Second))]
-        {
-            let pieces = job.waiting.within(&(0..job.task_count));
-            let of_kind = pieces.iter().filter(|it| job.is_in_doubt(it.start) == is_in_doubt);
-            let of_kind =
-                of_kind.filter(|it| size.is_none_or(|size| size == job.waiting.size_of(it.start)));
-            let (first, count) = of_kind.fold((u64::MAX, 0), |(first, count), piece| {
-                (piece.start.min(first), count + (piece.end - piece.start))
+        // Tasks of one kind wait for the same reasons.
+        let mut kinds = BTreeMap::new();
+        for piece in job.waiting.within(&(0..job.task_count)) {
+            let first = piece.start;
+            let kind = (!job.is_in_doubt(first)).then(|| {
+                (job.waiting.is_delayed(first), job.waiting.size_of(first) == MemorySize::Second)
             });
-            if count > 0 {
-                let next = TaskReason::new(Reason::Next, first, count);
-                all.extend(self.explain_waiting(now, id, job, is_in_doubt, &next));
-            }
+            kinds.entry(kind).or_insert(TaskReason::new(Reason::Next, first, 0)).task_count +=
+                piece.end - first;
+        }
+        for (kind, next) in kinds {
+            all.extend(self.explain_waiting(now, id, job, kind.is_none(), &next));
         }
         let avoided =
             self.avoided(now, job, MemorySize::First).into_iter().map(|(subject, why)| {
@@ -180,6 +179,14 @@ impl Balancer {
                 .or(self.tasks.in_place_doubt_until);
             let left = until.map_or(0, |until| until.since(now).as_millis());
             return vec![TaskReason { number: left, ..with(Reason::TakingOver) }];
+        }
+        if job.waiting.is_delayed(next.first_task)
+            && let Some(end) = job.delays.as_ref().and_then(|delays| delays.next_end())
+        {
+            return vec![TaskReason {
+                number: end.since(now).as_millis().div_ceil(1_000),
+                ..with(Reason::RetryDelay)
+            }];
         }
         if let Some((name, most, used)) = self.tasks.usage().tightest(job)
             && used >= most

@@ -205,6 +205,8 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         move_number: Epoch(item.move_number),
         at_most: &options.at_most,
         duplicate_after: options.duplicate_after,
+        batch_size: options.batch_size.max(1).into(),
+        retry_delay: options.retry_delay,
         is_in_place: matches!(options.start, Start::InPlace(_)),
         format: if is_at_risk { format.max(4) } else { format },
         waits_for_format: format > 3,

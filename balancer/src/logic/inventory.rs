@@ -77,7 +77,7 @@ impl Balancer {
                             self.kill_losers(now, worker, run, effects);
                             self.tasks.settle_final(run.job_uuid.into(), &range_of(run));
                         }
-                        Some(Verdict::Again) => self.on_retry(worker, run),
+                        Some(Verdict::Again) => self.on_retry(now, worker, run),
                         Some(Verdict::Larger) => {
                             self.tasks.enlarge(run.job_uuid.into(), &range_of(run));
                             self.on_again(run);
@@ -125,12 +125,13 @@ impl Balancer {
     }
 
     /// Requeues a run whose attempt has ended, for another worker than this one.
-    fn on_retry(&mut self, worker: NodeId, run: &TaskRun) {
+    fn on_retry(&mut self, now: Instant, worker: NodeId, run: &TaskRun) {
         if self.on_again(run)
             && !self.workers.is_leaving(worker)
             && let Some(job) = self.tasks.jobs.get_mut(&run.job_uuid.into())
         {
             job.trials.note_failure(worker, range_of(run));
+            self.tasks.delay_retry(now, run.job_uuid.into(), &range_of(run));
         }
     }
 

@@ -7,6 +7,7 @@ use node::logic::range_set::RangeSet;
 use proto::access::OwnerId;
 use proto::description::MemorySize;
 use proto::ids::{Epoch, JobId, LogIndex, MachineId, NodeId};
+use proto::time::Duration;
 use proto::time::Instant;
 
 use super::dispatched_runs::{DispatchState, DispatchedRun};
@@ -14,6 +15,7 @@ use super::locality::{InputLocality, Locality, Site};
 use super::moved::Moves;
 use super::owners::Place;
 use super::plan::{Resources, WorkerView};
+use super::retry_delays::RetryDelays;
 use super::stragglers::Stragglers;
 use super::trials::Trials;
 use super::waiting::Waiting;
@@ -48,6 +50,9 @@ pub struct GrantedJob<'a> {
     pub at_most: &'a [(String, u64)],
     /// The factor of `--duplicate-after`, or 0.
     pub duplicate_after: u32,
+    /// The most tasks that share one slot, from 1.
+    pub batch_size: u64,
+    pub retry_delay: Option<Duration>,
     /// True if all attempts of a task write into the same folder.
     pub is_in_place: bool,
     /// The data format that a worker should read.
@@ -109,6 +114,9 @@ pub struct JobTasks {
     pub(super) may_overlap: RangeSet,
     /// Set for a job with `--duplicate-after`.
     pub(super) stragglers: Option<Stragglers>,
+    /// Slots, limits, loads and `mean_us` count a batch of this many tasks as one.
+    pub(super) batch_size: u64,
+    pub(super) delays: Option<Box<RetryDelays>>,
     /// See [`GrantedJob`] for these two.
     pub(super) format: u32,
     pub(super) waits_for_format: bool,
@@ -157,6 +165,8 @@ impl JobTasks {
             format: job.format,
             waits_for_format: job.waits_for_format,
             trials: Trials::default(),
+            batch_size: job.batch_size,
+            delays: job.retry_delay.map(|first| RetryDelays::new(first).into()),
             stragglers: (job.duplicate_after > 0).then(|| Stragglers::new(job.duplicate_after)),
         }
     }
@@ -231,11 +241,21 @@ impl JobTasks {
         if self.second_memory_bytes == 0 {
             return 0;
         }
+        self.busy_batches(
+            firsts
+                .filter(|first| self.size_of(self.dispatched[first].attempt) == MemorySize::Second),
+        )
+    }
+
+    /// Counts the busy batches in the dispatched runs that begin with these tasks.
+    pub(super) fn busy_batches(&self, firsts: impl Iterator<Item = u64>) -> u64 {
         let runs = firsts.filter_map(|first| self.dispatched.get_key_value(&first));
-        let large = runs.filter(|(_, it)| {
-            it.stage == DispatchState::Busy && self.size_of(it.attempt) == MemorySize::Second
-        });
-        large.map(|(first, it)| it.end - first).sum()
+        let busy = runs.filter(|(_, run)| run.stage == DispatchState::Busy);
+        busy.map(|(first, run)| self.batches_of(run.end - first)).sum()
+    }
+
+    pub(super) fn batches_of(&self, task_count: u64) -> u64 {
+        task_count.div_ceil(self.batch_size)
     }
 
     /// Returns true if the worker has room for an attempt of this size now.
@@ -320,6 +340,11 @@ pub(super) struct PlacementPreference {
 
 impl JobTasks {
     pub(super) fn counted(&self) -> u64 {
-        self.busy_count() + self.waiting.in_doubt_count()
+        let busy = if self.batch_size == 1 {
+            self.busy_count
+        } else {
+            self.busy_batches(self.dispatched.keys().copied())
+        };
+        busy + self.waiting.in_doubt_count()
     }
 }

@@ -30,6 +30,8 @@ mod outcome_query;
 mod owners;
 pub mod plan;
 mod recalls;
+mod retry_delays;
+mod retrying;
 mod slotless;
 mod stragglers;
 pub mod streaks;

@@ -92,8 +92,9 @@ impl Balancer {
         held.retain(|(job, _, it)| it.stage == DispatchState::Busy && is_movable(*job));
         held.sort_by_key(|(_, tasks, dispatched)| Reverse((dispatched.attempt, tasks.start)));
         let newest = held.into_iter().map_while(|(job, tasks, dispatched)| {
-            let count = wanted.min(tasks.end - tasks.start);
-            wanted -= count;
+            let batch_size = self.tasks.job(job)?.batch_size;
+            let count = wanted.saturating_mul(batch_size).min(tasks.end - tasks.start);
+            wanted -= count.div_ceil(batch_size);
             (count > 0).then(|| run_of(job, &(tasks.end - count..tasks.end), dispatched.attempt))
         });
         newest.collect()

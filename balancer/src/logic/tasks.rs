@@ -133,6 +133,8 @@ pub struct Tasks {
     pub(super) walk: Option<JobId>,
     /// The questions of transfers. Some may have ended.
     pub(super) questions: BTreeSet<JobId>,
+    /// The times at which jobs may have a retry delay to end.
+    pub(super) delay_ends: BTreeSet<(Instant, JobId)>,
 }
 
 impl Tasks {
@@ -282,8 +284,8 @@ impl Tasks {
         let entry = dispatched(&range, locality, number);
         dispatching.put(range.start, entry);
         let JobTasks { owner, needs, mean_us, .. } = *dispatching.job;
-        self.owners
-            .serve(owner, task_load(&needs, mean_us).saturating_mul(range.end - range.start));
+        let batch_count = dispatching.job.batches_of(range.end - range.start);
+        self.owners.serve(owner, task_load(&needs, mean_us).saturating_mul(batch_count));
         self.note_waiting(id);
         Some((range, entry))
     }
@@ -380,7 +382,8 @@ impl Tasks {
         let Some(job) = self.jobs.get_mut(&id) else { return false };
         // Cancellations cut the job into runs, each with a message. A worker must not prefetch
         // thousands of them, so the tasks count as longer: by a microsecond each, up to 500.
-        let mean_us = mean_us.max(job.cancelled.iter().take(500).count() as f64);
+        let mean_us =
+            mean_us.max(job.cancelled.iter().take(500).count() as f64) * job.batch_size as f64;
         let old = job.mean_us.replace(mean_us);
         if let Some(old) = old {
             job.mean_us = Some(old + MEAN_WEIGHT * (mean_us - old));
@@ -593,10 +596,10 @@ impl Tasks {
         let mut load = (0u64, Resources::default(), 0.0);
         for (id, count) in self.index.busy_of(worker) {
             let Some(job) = self.jobs.get(&id) else { continue };
+            let firsts = || self.index.runs_of(worker).filter(|it| it.0 == id).map(|it| it.1);
+            let count = if job.batch_size == 1 { count } else { job.busy_batches(firsts()) };
             load.0 += count;
-            let large = job.large_busy_count(
-                self.index.runs_of(worker).filter(|it| it.0 == id).map(|it| it.1),
-            );
+            let large = job.large_busy_count(firsts());
             load.1 = load.1.plus(&job.needs.times(count - large));
             if large > 0 {
                 load.1 = load.1.plus(&job.needs_of(MemorySize::Second).times(large));
@@ -635,7 +638,8 @@ impl Tasks {
     fn standing(&self, id: JobId, job: &JobTasks) -> (Option<Place>, u64) {
         let place = (Reverse((self.rank(id, job), job.priority)), job.index, id);
         let may_be_dispatched = job.waiting.open_count() > 0 && !job.is_held;
-        let load = task_load(&job.needs, job.mean_us).saturating_mul(job.busy_count);
+        let load =
+            task_load(&job.needs, job.mean_us).saturating_mul(job.batches_of(job.busy_count));
         (may_be_dispatched.then_some(place), load)
     }
 

@@ -1,6 +1,6 @@
 //! The tasks of a job that wait to be dispatched.
 //!
-//! A waiting task is either open or in doubt. See `tasks.rs` for the transitions.
+//! A waiting task is open, delayed or in doubt. See `tasks.rs` for the transitions.
 
 use std::ops::Range;
 
@@ -17,6 +17,8 @@ pub(super) struct Waiting {
     large: RangeSet,
     /// The tasks in doubt: an earlier primary may have dispatched them.
     in_doubt: RangeSet,
+    /// The tasks that wait for the end of a retry delay.
+    delayed: RangeSet,
 }
 
 impl Waiting {
@@ -30,6 +32,39 @@ impl Waiting {
         match size {
             MemorySize::First => self.open.count(),
             MemorySize::Second => self.open_large.count(),
+        }
+    }
+
+    /// Returns the batches that those make. A batch has consecutive tasks.
+    pub(super) fn open_batches(&self, size: MemorySize, batch_size: u64) -> u64 {
+        /// This many runs fill the idle slots of one plan.
+        const COUNTED_RUNS: usize = 4_096;
+        if batch_size == 1 {
+            return self.open_count_of(size);
+        }
+        let open = if size == MemorySize::First { &self.open } else { &self.open_large };
+        open.iter().take(COUNTED_RUNS).map(|run| (run.end - run.start).div_ceil(batch_size)).sum()
+    }
+
+    /// Holds back the dispatchable tasks in `range`, and returns them.
+    pub(super) fn delay(&mut self, range: &Range<u64>) -> Vec<Range<u64>> {
+        let pieces = [self.open.within(range), self.open_large.within(range)].concat();
+        for piece in &pieces {
+            self.remove(piece);
+            self.delayed.insert(piece.clone());
+        }
+        pieces
+    }
+
+    pub(super) fn is_delayed(&self, task: u64) -> bool {
+        self.delayed.contains(task)
+    }
+
+    /// Does nothing for a task that was cancelled or settled meanwhile.
+    pub(super) fn end_delay(&mut self, task: u64) {
+        if self.is_delayed(task) {
+            self.delayed.remove(task..task + 1);
+            self.open(task..task + 1);
         }
     }
 
@@ -53,7 +88,7 @@ impl Waiting {
 
     /// Returns the number of waiting tasks.
     pub(super) fn count(&self) -> u64 {
-        self.open_count() + self.in_doubt.count()
+        self.open_count() + self.in_doubt.count() + self.delayed.count()
     }
 
     /// Returns the number of tasks in doubt.
@@ -66,12 +101,14 @@ impl Waiting {
     }
 
     pub(super) fn contains(&self, task: u64) -> bool {
-        [&self.open, &self.open_large, &self.in_doubt].iter().any(|set| set.contains(task))
+        [&self.open, &self.open_large, &self.in_doubt, &self.delayed]
+            .iter()
+            .any(|set| set.contains(task))
     }
 
     /// Returns the waiting parts of `range`, in order.
     pub(super) fn within(&self, range: &Range<u64>) -> Vec<Range<u64>> {
-        let sets = [&self.open, &self.open_large, &self.in_doubt];
+        let sets = [&self.open, &self.open_large, &self.in_doubt, &self.delayed];
         let mut pieces: Vec<Range<u64>> = sets.iter().flat_map(|set| set.within(range)).collect();
         pieces.sort_by_key(|piece| piece.start);
         pieces
@@ -79,7 +116,7 @@ impl Waiting {
 
     /// Removes `range` from all sets.
     pub(super) fn remove(&mut self, range: &Range<u64>) {
-        for set in [&mut self.open, &mut self.open_large, &mut self.in_doubt] {
+        for set in [&mut self.open, &mut self.open_large, &mut self.in_doubt, &mut self.delayed] {
             set.remove(range.clone());
         }
     }

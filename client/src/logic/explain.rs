@@ -158,7 +158,7 @@ fn pressing(reason: Reason) -> u8 {
         Reason::NoWorker => 5,
         Reason::TooLarge | Reason::NoTime | Reason::NoFolder | Reason::AtMost => 6,
         Reason::WorkersFull | Reason::Avoided | Reason::Storage => 7,
-        Reason::Asked => 8,
+        Reason::Asked | Reason::RetryDelay => 8,
         Reason::Inputs => 9,
         Reason::Behind => 10,
         Reason::SlotsBusy => 11,

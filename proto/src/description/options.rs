@@ -204,6 +204,10 @@ options! {
     /// The owner's jobs with temporary outputs. All their readers are submitted, so each is forgotten once it and
     /// they have succeeded.
     30 releases: Vec<JobId> => Execution,
+    /// The most calls that one slot runs together, or 0. Each still has its own outcome.
+    31 batch_size: u32 => Execution,
+    /// The wait before a task's first retry. It doubles with each further one.
+    32 retry_delay: Option<Duration> => Execution,
 }
 
 /// Returns the data format that introduced a setting.

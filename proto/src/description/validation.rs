@@ -125,6 +125,14 @@ impl Options {
                 "--checkpoint does not save --writable-inputs: copy them into the working folder"
             );
         }
+        demand!(
+            self.batch_size == 0 || self.duplicate_after == 0 && self.checkpoint.is_none(),
+            "--duplicate-after and --checkpoint are for single tasks, and not for batches"
+        );
+        demand!(
+            self.retry_delay.is_none() || description.retries > 0,
+            "--retry-delay needs --retries"
+        );
         if self.duplicate_after > 0 {
             demand!(
                 self.duplicate_after > 1,

@@ -73,12 +73,20 @@ def _of_search(search: Any) -> object:
     return {**vars(search), "refit_time_": None, "cv_results_": scores}
 
 
+def _of_config(config: Any) -> object:
+    # Hydra leaves the time of the run there. Other configs keep the digests of earlier releases.
+    if not config._get_root()._metadata.resolver_cache:
+        return NotImplemented
+    return sys.modules["omegaconf"].OmegaConf.to_container(config, resolve=True)
+
+
 # By the package and the name of a class. The pickles of these differ from process to process.
 _RULES: dict[tuple[str, str], Callable[[Any], object]] = {
     ("dask", "DelayedLeaf"): lambda it: (it._obj, it._nout),
     ("dask", "SerializableLock"): lambda _: None,
     ("numba", "ReduceMixin"): _of_numba,
     ("numba", "Type"): str,
+    ("omegaconf", "BaseContainer"): _of_config,
     ("scipy", "cKDTree"): lambda it: (it.data, it.indices, it.leafsize, it.boxsize),
     ("sklearn", "BaseSearchCV"): _of_search,
     ("statsmodels", "GLM"): lambda it: {**vars(it), "_tmp_like_exog": None},

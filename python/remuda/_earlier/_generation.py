@@ -14,7 +14,7 @@ import uuid
 from collections.abc import Iterable
 
 from .._on_worker._parcels import Pointer
-from ._fingerprint import Record
+from ._record import Record
 
 # See also `client/src/jobs/whole/versions.rs`, for which this variable makes no new version.
 VARIABLE = "_REMUDA_GENERATION"
@@ -47,16 +47,16 @@ class Generation:
     def check_uploads(self, used: set[Pointer]) -> None:
         """Begins anew if one of these files has replaced an earlier upload."""
         if any(self._uploads[path] in used for path in list(self._replaced)):
-            self._begin()
+            self.begin()
 
     def check_named_map(self, name: str, record: Record, files: Iterable[str]) -> None:
         """Begins anew if the map or its files have changed.
 
         Its results are stored under their present state, so they must not come from an earlier one.
         """
-        changes, _ = record.changes_for_reuse(self._records.get(name, record))
+        changes = record.changes_for_reuse(self._records.get(name, record))
         if changes or any(map(self._has_changed, files)):
-            self._begin()
+            self.begin()
         self._records[name] = record
 
     def _has_changed(self, path: str) -> bool:
@@ -67,7 +67,7 @@ class Generation:
                 return changed_ns > self._used_since_ns
         return False
 
-    def _begin(self) -> None:
+    def begin(self) -> None:
         self._token = uuid.uuid4().hex
         self._used_since_ns = None
         self._replaced.clear()

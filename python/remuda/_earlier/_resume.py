@@ -22,11 +22,13 @@ from .._native import Reuse
 from .._options import Options
 from .._parts import Part, joined, whole
 from .._sending._submission import Arguments, Calls, name_of, prepare_map
-from .._stored import Stored, read_whole, store_bytes
+from .._stored import read_whole
 from . import _fingerprint, _released_digests
-from ._fingerprint import Record
 from ._generation import generation
+from ._record import Record, listed
+from ._renewal import Renewal
 from ._sent_packages import SentPackages
+from ._staleness import Context, Present
 
 Resume = Union[bool, Literal["anyway", "auto"]]
 
@@ -36,9 +38,6 @@ Resume = Union[bool, Literal["anyway", "auto"]]
 Mark = dict[str, Any]
 
 _FINAL = ("done", "failed", "cancelled")
-
-# A message names this many changes.
-_NAMED = 6
 
 
 @dataclasses.dataclass
@@ -233,17 +232,27 @@ class NamedMap:
     ) -> list[Part]:
         connection = self._connection
         parts = self._kept(history, mark, record, function) if self._resume else []
+        present = Present(calls, Context()) if self._resume else None
+        renewal = None
+        if present and parts and "context" in history.marks[-1]:
+            renewal = Renewal(present, parts, len(calls), keeps_all=self._resume == "anyway")
+        if parts and self._resume != "anyway":
+            self._warn_of_other_changes(history, record, function, renewal)
+        job = Reuse.job_id(history.key, history.counter)
+        reused = None
+        if renewal and renewal.changes:
+            reused = self._renew(history, renewal, job)
+            parts = []
         missing = joined([run for part in parts for run in _missing(connection, part).items()])
         if not parts or missing:
-            stored = Stored.by(connection, store_bytes(json.dumps(vars(record)).encode()))
-            calls.files.append(stored)
             mark = {
                 **mark,
                 "key": history.key,
                 "counter": history.counter,
-                "record": stored.pointer,
+                "record": calls.store(json.dumps(vars(record)).encode()),
             }
-            job = Reuse.job_id(history.key, history.counter)
+            if present:
+                mark["context"] = calls.store(present.context.encoded())
             try:
                 retry = (parts[0].job, missing) if parts else None
                 is_repair = bool(parts and self._changes(history, mark, record, function))
@@ -255,9 +264,10 @@ class NamedMap:
                     retry=retry,
                     is_repair=is_repair,
                     continues=continues,
+                    reused=reused,
                 )
             except ClusterError as error:
-                if error.code not in ("job_differs", "forgotten"):
+                if error.code not in ("job_differs", "forgotten", "lapsed"):
                     raise
                 return []
             if not parts:
@@ -275,11 +285,26 @@ class NamedMap:
         done = min(summary.done, len(calls) - again)
         counts = {"still to come": len(calls) - done - again, "submitted again": again}
         rest = "".join(f", {count} {what}" for what, count in counts.items() if count > 0)
+        rest += str(renewal.caveats) if renewal else ""
         # A script of release 0.2.0 does not expect the line.
         if self._resume == "auto" or "function" not in mark:
             say("reused", f"took up {self._name!r}: {done} of {len(calls)} results are there{rest}")
         earlier = [part.without_items(missing) for part in parts]
         return [*earlier, Part.of(job, missing)] if missing else parts
+
+    def _renew(self, history: History, renewal: Renewal, job: str) -> _native.Reused | None:
+        """Returns the results for a new first job. No further part could replace a done call."""
+        # With True, a script counts on its results, so it gets a warning that it can make an error.
+        (say if self._resume == "auto" else warn)(
+            "not_reused",
+            f"{renewal.stale_count} done calls of {self._name!r} run again after a change of "
+            f"{listed(renewal.changes, '')}{renewal.caveats}. client.job({history.parts[0].job!r}) has "
+            'the old results; resume="anyway" would have kept them',
+        )
+        self._cancel(history)
+        # An interpreter of this run may have loaded the old state.
+        generation.begin()
+        return renewal.take(job)
 
     def _kept(self, history: History, mark: Mark, record: Record, function: str) -> list[Part]:
         """Returns the parts whose results still count. Cancels those that should not go on."""
@@ -319,8 +344,6 @@ class NamedMap:
         # Waiting calls would miss the arguments that an earlier stage now computes again.
         if changes or not set(mark["after"]) <= set(last.get("after", ())):
             self._cancel(history)
-        if self._resume != "anyway":
-            self._warn_of_other_changes(history, record, function)
         return history.parts
 
     def _changes(self, history: History, mark: Mark, record: Record, function: str) -> str:
@@ -337,7 +360,7 @@ class NamedMap:
     def _continued(self, history: History, record: Record) -> str | None:
         """Returns the last part, if its checkpoints are from the same code and files."""
         last = history.marks[-1]
-        is_same = "record" in last and not record.changes_for_reuse(self._record(last))[0]
+        is_same = "record" in last and not record.changes_for_reuse(self._record(last))
         job = history.parts[-1].job
         return job if is_same and not self._package_changes(job).replaced else None
 
@@ -353,16 +376,20 @@ class NamedMap:
     def _record(self, mark: Mark) -> Record:
         return Record(**json.loads(self._read(mark["record"])))
 
-    def _warn_of_other_changes(self, history: History, record: Record, function: str) -> None:
+    def _warn_of_other_changes(
+        self, history: History, record: Record, function: str, renewal: Renewal | None
+    ) -> None:
         marks = (mark for part, mark in zip(history.parts, history.marks) if part.pieces)
         changes: list[str] = []
         for mark in {it["record"]: it for it in marks if "record" in it}.values():
             before = self._record(mark)
-            changes += record.changes(before) + record.other_changes(before)
+            changes += record.changes(before) + (
+                renewal.unexplained(record, before) if renewal else record.other_changes(before)
+            )
         for part in history.parts:
             if part.pieces:
                 changes += self._package_changes(part.job).all()
-        if changes:
+        if changes and not (renewal and renewal.keeps_nothing()):
             warn(
                 "older_code",
                 f"the map {self._name!r} keeps results from before a change of: "
@@ -375,14 +402,6 @@ def warn_of_newer_secrets(connection: Connection, job: str, options: Options) ->
     used = options.secrets
     if used and (note := connection.jobs.note_of_newer_secrets(job, used)):
         warn("newer_secret", note)
-
-
-def listed(changes: list[str], function: str) -> str:
-    names = [
-        f"{it} {function}" if it == _fingerprint.FUNCTION else it for it in dict.fromkeys(changes)
-    ]
-    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-    return ", ".join(names[:_NAMED]) + more
 
 
 def _missing(connection: Connection, part: Part) -> Part:

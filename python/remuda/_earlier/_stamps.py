@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+from collections.abc import Iterable
 
+from .. import _reads
 from .._connection import Connection
+from .._reads import STORED
 from . import _essence
-
-STORED = "remuda://"
 
 # The most files to look at in the folders that one item, or the function, names.
 _FOLDER_FILES = 20_000
@@ -29,6 +31,29 @@ class Stamps:
             return stamp
         folder, _, name = path[len(STORED) :].rpartition("/")
         return self._entries(folder).get(name) or None
+
+    def exact(self, paths: Iterable[str]) -> dict[str, str]:
+        """Returns stamps that also tell apart two files of equal size and time, by their full paths."""
+        found = {}
+        for path in paths:
+            if (stamp := self.of(path)) and path.startswith(STORED):
+                found[path] = stamp
+            elif stamp:
+                with contextlib.suppress(OSError):
+                    found[os.path.abspath(path)] = f"{stamp} {os.stat(path).st_ino}"
+        return found
+
+    def at(self, path: str) -> dict[str, str]:
+        """Returns the exact stamps of a file, or of those in a folder."""
+        return self.exact([path]) or self.exact(self.listings([path], [os.getcwd()]).get(path, ()))
+
+    def state(self, kind: str, path: str) -> str:
+        """Returns the state of a stored path, as `fsspec.py` records it for a read."""
+        inside = path[len(STORED) :]
+        if kind == _reads.LISTING:
+            return _reads.of_names(self._entries(inside))
+        folder, _, name = inside.rpartition("/")
+        return self._entries(folder).get(name, _reads.ABSENT) if inside else ""
 
     def listings(self, paths: list[str], own: list[str]) -> dict[str, list[str]]:
         """Lists the files in the folders among `paths`, but not in one that has a path of `own` inside."""

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from .. import _task
 from . import _checkpoint, _notices
-from ._parcels import Pointer
+from ._parcels import Pointer, path_of
 
 # The copy of `workdir`, inside the interpreter's own folder, which the agent empties after a call.
 _COPY = "work"
@@ -25,14 +25,14 @@ class Folder:
 
     def enter_to_import(self) -> None:
         if not self.is_empty:
-            os.chdir(self._agent.path(*self._workdir) if self._workdir else str(self._in_place))
+            os.chdir(path_of(self._workdir, "") if self._workdir else str(self._in_place))
 
     def enter(self, of_initializer: str) -> None:
         if self._workdir:
             copy = os.path.join(self._own, _COPY)
             self._agent.has_outputs = True
             if not (self._is_saved and os.path.isdir(copy)):
-                _copy(self._agent.path(*self._workdir), copy)
+                _copy(str(path_of(self._workdir, "")), copy)
             os.chdir(copy)
         elif self._in_place:
             os.chdir(self._in_place)

@@ -91,6 +91,9 @@ class Imports:
             self._code_folders = tuple(it + os.sep for it in code_folders)
             sys.meta_path.insert(sys.meta_path.index(importlib.machinery.PathFinder), self)
 
+    def has_local_modules(self) -> bool:
+        return bool(self._fresh)
+
     def after(self, name: str, hook: Callable[[types.ModuleType], None]) -> None:
         """Calls `hook` with a module once it is imported."""
         self._hooks[name] = hook

@@ -10,7 +10,7 @@ import mmap
 import sys
 from collections.abc import Iterator
 from pickle import loads
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Union
 
 from .. import _task
 from . import _checkpoint
@@ -19,6 +19,9 @@ if TYPE_CHECKING:
     import pathlib
 
 Pointer = tuple[str, int, bool]
+
+# The end of a call: a small pickle, or whether it has failed and the files to write.
+Outcome = Union[bytes, tuple[bool, dict[str, Any]]]
 
 # The first byte of a parcel. It is a pickle; or STORED and a pickle of (the pickle or its pointer,
 # pointers of buffers); or, for `submit`, CALL and a pickle of the parcels of (setup or None,
@@ -32,6 +35,9 @@ PACKED_BYTES = 64 << 10
 
 # The results of the futures among the arguments that are being unpickled.
 future_results: list[Any] = []
+
+# The stored files and trees that calls have got, by their paths.
+provided: dict[str, Pointer] = {}
 
 # The open blocks of `noting`.
 _notes: list[dict[Pointer, str]] = []
@@ -103,11 +109,34 @@ def unpack_after(classes: list[type], parcel: bytes) -> Any:
     return unpack(parcel)
 
 
-def path_of(pointer: Pointer, inside: str) -> pathlib.Path:
+def path_of(pointer: Pointer, inside: str, label: str = "") -> pathlib.Path:
     """A `File` is pickled as a call of this function."""
     import pathlib
 
-    return pathlib.Path(_checkpoint.steady_path(_lasting_path(pointer), pointer[0]), inside)
+    root = _checkpoint.steady_path(_lasting_path(pointer), pointer[0])
+    provided[root] = pointer
+    if _task.observer:
+        _task.observer.add_upload(root, label)
+    return pathlib.Path(root, inside)
+
+
+def is_remudas(output: str) -> bool:
+    """True for the name of an output that the runner has written."""
+    ending = output.removeprefix(RESULT + ".")
+    is_further = ending != output and (ending.isdigit() or ending in ("warnings", "reads"))
+    return is_further or output in (RESULT, ERROR)
+
+
+def outputs_at(files: dict[str, Any], name: str) -> dict[str, Any]:
+    """Returns the user's output with this name, or those below it."""
+    if name in files:
+        return {name: files[name]}
+    start = "" if name == "." else name + "/"
+    return {
+        path: content
+        for path, content in files.items()
+        if path.startswith(start) and not is_remudas(path)
+    }
 
 
 def future_result(position: int) -> Any:

@@ -157,6 +157,11 @@ class Script:
             self.watch.forget_draws()
         return True
 
+    def may_hold_state(self) -> bool:
+        """False if neither its globals nor a local module can have a loaded model."""
+        is_as_loaded = self._loaded is not None and _constant.are_same(self._values(), self._loaded)
+        return not is_as_loaded or imports.has_local_modules()
+
     def variables(self) -> dict[str, Any]:
         """Returns the script's globals, except those that an initializer keeps."""
         kept = _initialized.names if _initialized and not self.can_return else ()

@@ -6,8 +6,10 @@ A dict is usually a cache, and None is usually replaced by a loaded model, so th
 from __future__ import annotations
 
 import contextlib
+import functools
 from typing import Any
 
+from .._packing import _modules
 from . import _notices
 
 
@@ -31,4 +33,24 @@ def compare(before: dict[str, object], after: dict[str, object]) -> None:
             "copied_value",
             f"a call has changed {', '.join(changed[:5])}. It has only a copy, so the script and "
             "calls elsewhere do not see that: return the value instead",
+        )
+
+
+def attributes_of(function: object) -> set[str] | None:
+    """Returns the attributes that hold something, if the function is an object of the user's."""
+    while isinstance(function, functools.partial):
+        function = function.func
+    owner = getattr(function, "__self__", function)
+    if not _modules.is_users(type(owner).__module__):
+        return None
+    plain = (type(None), bool, int, float, str)
+    return {name for name, value in _modules.attributes(owner).items() if type(value) not in plain}
+
+
+def check_loaded(before: set[str], function: object) -> None:
+    if loaded := sorted((attributes_of(function) or set()) - before):
+        _notices.note_once(
+            "copied_value",
+            f"a call has set self.{loaded[0]}, but each call gets a new copy of its object. To load a "
+            "model once, give remuda.once(CLASS, ARGUMENTS) as the function",
         )

@@ -22,7 +22,7 @@ from typing import Any
 
 import cloudpickle
 
-from .. import _draws, _rebuild, _reducers, _scope, _zarr
+from .. import _arrow, _draws, _rebuild, _reducers, _scope, _zarr
 from .._errors import warn
 from .._reducers import Reduction
 from . import _bytecode, _modules
@@ -93,6 +93,8 @@ class Pickler(pickle.Pickler):
             if type(value).__name__ == "memmap":
                 self._memmap(value)
             return NotImplemented
+        if _arrow.is_data(kind):
+            return _arrow.reduction(value)
         if _zarr.is_store(kind):
             return self._zarr_store(value)
         self._ordinary.add(kind)

@@ -19,7 +19,7 @@ from ._submission import Arguments, name_of
 T = TypeVar("T")
 
 
-class _Client(JobClient, Protocol):
+class MapClient(JobClient, Protocol):
     def _map(
         self, fn: Callable[..., T], arguments: Arguments, name: str | None, options: Options
     ) -> Job[T]: ...
@@ -32,11 +32,11 @@ _JOBS = 4
 class Stream(Job[T]):
     """Several jobs, one after the other. It can be read once, and has no length."""
 
-    _client: _Client
+    _client: MapClient
 
     def __init__(
         self,
-        client: _Client,
+        client: MapClient,
         function: Callable[..., T],
         arguments: Arguments,
         name: str | None,

@@ -8,10 +8,12 @@ import dataclasses
 import functools
 import itertools
 import operator
+import os
 import pickle
 import sys
 import time
 import types
+import zlib
 from collections.abc import Iterable, Iterator, Sequence, Sized
 from typing import Any, Callable, Literal
 
@@ -19,6 +21,7 @@ from .. import _native, _task
 from .._connection import Connection
 from .._earlier import _fingerprint
 from .._earlier._generation import VARIABLE, generation
+from .._earlier._record import differences
 from .._errors import ClusterError, warn
 from .._on_worker._parcels import Pointer
 from .._on_worker._upstream import Source
@@ -26,9 +29,10 @@ from .._options import Options
 from .._packing import _code, _setup
 from .._packing._constant import ATOMS
 from .._packing._pickler import CallPickler, named_function
-from .._stored import LARGE_BYTES, KnownArrays, Packer, Stored, lowest_round
+from .._stored import LARGE_BYTES, KnownArrays, Packer, Stored, lowest_round, store_bytes
 
-Form = Literal["map", "starmap", "reduce"]
+# With "count", one call gets the number of rows of each result.
+Form = Literal["map", "starmap", "reduce", "count"]
 
 # A function, and all items together, travel in the submission up to these sizes. It has 32 KiB.
 FUNCTION_BYTES = 4 << 10
@@ -76,6 +80,7 @@ class CallsJob:
     round: int
     interpreter: str
     fresh: bool
+    batch_size: int
     version: str = "{}.{}".format(*sys.version_info)
     client_interpreter: str = sys.executable or ""
 
@@ -131,6 +136,9 @@ class Calls:
     after: Sequence[str] = ()
     after_each: Sequence[str] = ()
     form: Form = "map"
+    # True if its last tasks may be unused.
+    is_padded: bool = False
+    is_map: bool = False
 
     @functools.cached_property
     def _generation(self) -> str:
@@ -139,6 +147,11 @@ class Calls:
 
     def __len__(self) -> int:
         return self.items.count if self.numbers is None else len(self.numbers)
+
+    def store(self, content: bytes) -> Pointer:
+        """Stores a file that their job will keep."""
+        self.files.append(Stored.by(self.connection, store_bytes(content)))
+        return self.files[-1].pointer
 
     def submit(
         self,
@@ -149,7 +162,8 @@ class Calls:
         retry: tuple[str, list[tuple[int, int]]] | None = None,
         is_repair: bool = False,
         continues: str | None = None,
-        reuse: tuple[dict[str, Any], _native.Reused] | None = None,
+        reuse: dict[str, Any] | None = None,
+        reused: _native.Reused | None = None,
     ) -> None:
         """Submits them, or only those that `retry` names."""
         connection, options, trees = self.connection, self.options, self.code.trees
@@ -159,6 +173,9 @@ class Calls:
             )
         needs = "max_calls" if options.max_calls else "maps over jobs" if self.sources else ""
         software = {name: it.pointer for name, it in self.code.software.items()}
+        is_observed = "context" in (resume or reuse or {})
+        # What an interpreter has loaded counts for its calls, so such a map shares none with another.
+        token = self._generation + f" {zlib.crc32(os.fsencode(name))}" * is_observed
         header = {
             "setup": self.setup,
             "function": self.function,
@@ -178,8 +195,14 @@ class Calls:
             "priority": options.priority,
             "resources": options.resources,
             "resume": resume,
-            "reuse": reuse and reuse[0],
+            "reuse": reuse,
+            "is_observed": is_observed,
+            "is_padded": self.is_padded,
+            "is_map": self.is_map and len(self) > 1,
+            "has_retries": bool(options.plain.get("retries")),
         }
+        if batch_size := (options.batch or 0) if self.form in ("map", "starmap") else 0:
+            header["batch"] = batch_size
         items = self.items.files
         stored = [*trees, *self.code.software.values(), *self.files, *(items or ())]
         stale = [it for it in stored if it.address != connection.address]
@@ -190,7 +213,7 @@ class Calls:
                 id=job,
                 name=name,
                 count=sum(end - start for start, end in retry[1]) if retry else len(self),
-                options=_with_own_interpreters(options, self._generation),
+                options=_with_own_interpreters(options, token),
                 program=pickle.dumps(header, 4),
                 code=[it.pointer for it in trees],
                 files=self._named_files(),
@@ -201,7 +224,8 @@ class Calls:
                 continues=continues,
                 after=self.after,
                 after_each=self.after_each,
-                reused=reuse and reuse[1],
+                reused=reused,
+                batch_size=batch_size,
                 round=lowest_round(it.stamp for it in stored),
                 interpreter=options.python,
                 fresh=options.fresh,
@@ -211,7 +235,7 @@ class Calls:
                 break
             except ClusterError as error:
                 # After the files, the reused results have to be stored again too.
-                if error.code != "lapsed" or (reuse and stale is stored):
+                if error.code != "lapsed" or (reused and stale is stored):
                     raise
             stale = stored
         for it in stored:
@@ -232,6 +256,7 @@ def nested(options: Options) -> Options:
     parent = _task.header
     if not parent:
         return options
+    _task.note_unseen("what inner calls read", "code")
     if _task.agent and (shared := parent["resources"].keys() & options.resources.keys()):
         raise ValueError(
             f"this call holds the resource {min(shared)!r}, so calls that need it too might wait for "
@@ -299,12 +324,13 @@ class Arguments:
     sources: Sequence[Source] = ()
     # The jobs of the sources for which each call waits by itself.
     followed: Sequence[str] = ()
+    is_padded: bool = False
 
     def rows(self) -> Iterable[tuple[Any, ...]] | range:
         """Returns each call's arguments, or a range if that says all."""
-        if self.form == "reduce":
+        if self.form in ("reduce", "count"):
             return [tuple(map(list, self.iterables))]
-        count = min((sum(piece[1] for piece in it.pieces) for it in self.sources), default=None)
+        count = min((source.task_count() for source in self.sources), default=None)
         if count is not None:
             return itertools.islice(zip(*self.iterables), count) if self.iterables else range(count)
         if all(map(_is_endless, self.iterables)):
@@ -361,9 +387,11 @@ def prepare_map(
         list(packer.stored.values()),
         rows if isinstance(rows, range) else None,
         sources or b"",
-        sorted({piece[2] for it in arguments.sources for piece in it.pieces}),
+        sorted({job for source in arguments.sources for job in source.jobs()}),
         arguments.followed,
         arguments.form,
+        arguments.is_padded,
+        is_map=True,
     )
 
 
@@ -376,7 +404,7 @@ def _unchanged(function: Callable[..., Any], iterables: Sequence[Any]) -> Iterat
         return
     before = _fingerprint.of_function(function)
     yield
-    if changed := _fingerprint.differences(_fingerprint.of_function(function), before):
+    if changed := differences(_fingerprint.of_function(function), before):
         warn(
             "map_items",
             f"reading the items has changed {changed[0]}, which calls use. map() reads all items "

@@ -37,6 +37,8 @@ pub(crate) struct Order {
     followed: BTreeMap<JobId, Arc<Job>>,
     /// For each temporary job, an applied index at which a master had it.
     listed_at: BTreeMap<JobId, LogIndex>,
+    /// The last start of each task of the jobs with a retry delay.
+    began: BTreeMap<(JobId, u64), Instant>,
     running: BTreeMap<JobId, Vec<Running>>,
 }
 
@@ -106,6 +108,25 @@ impl Order {
             }
         }
         Ok(())
+    }
+
+    /// Checks the start of tasks in a run without faults, where only a failure repeats a task.
+    pub(crate) fn check_delay(
+        &mut self,
+        now: Instant,
+        job: JobId,
+        tasks: &Range<u64>,
+    ) -> Result<(), Violation> {
+        let plan = self.plans.get(&job).filter(|plan| !plan.has_two_sizes && !plan.cancels_tasks);
+        let Some(delay) = plan.and_then(|plan| plan.retry_delay) else { return Ok(()) };
+        // The later tasks of a piece may be taken back before they start.
+        let waited = self.began.insert((job, tasks.start), now).map(|before| now.since(before));
+        // Only half of it counts, because the clocks of machines drift.
+        check(
+            waited.is_none_or(|waited| waited.times(2) >= delay),
+            "a retry waits for its delay",
+            || format!("task {} of job {job} has waited {waited:?}", tasks.start),
+        )
     }
 
     fn has_passed_on(&self, job: JobId, task: u64, needs_success: bool) -> bool {

@@ -276,3 +276,16 @@ pub fn a_follower_passes_failed_tasks(mistake: Option<InjectedBug>) -> ScenarioR
         }),
     )
 }
+
+/// Four tasks fail three times each, with a delay before each retry.
+#[must_use]
+pub fn retries_wait(mistake: Option<InjectedBug>) -> ScenarioResult {
+    let plan = JobPlan {
+        retries: 2,
+        retry_delay: Some(ms(4_000)),
+        ..super::stage::failing(&job(4, ms(10)))
+    };
+    let mut world = stage(cast(&[2, 2], vec![plan]));
+    mistake.into_iter().for_each(|it| world.plant(it));
+    tell(world, Box::new(|_, _| {}))
+}

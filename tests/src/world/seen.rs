@@ -262,6 +262,9 @@ impl World {
             }
             Observation::Begins { job, tasks, attempt } => {
                 self.order.begins(self.agenda.now(), (job, &tasks, attempt), &self.dispatches)?;
+                if self.swarm.is_calm() {
+                    self.order.check_delay(self.agenda.now(), job, &tasks)?;
+                }
                 self.attempts.begins(job, &tasks, attempt);
                 self.show(process, ScenarioEvent::Begins(job, &tasks, attempt));
             }

@@ -274,7 +274,10 @@ impl Worker {
             });
             // Share the waiting tasks among all free slots before giving any slot a large piece.
             let share = self.held.waiting_count().div_ceil(self.free_slot_count().into());
-            let limit = (piece as u64).clamp(1, PIECE_TASKS).min(share);
+            let limit = match run.spec.options.batch_size {
+                0 => (piece as u64).clamp(1, PIECE_TASKS).min(share),
+                size => size.into(),
+            };
             let Some(started) = self.held.start(slot, limit) else { break };
             let devices = self.capacity.book(slot, &started.spec.description);
             effects.push(Effect::Start {

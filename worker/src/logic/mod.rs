@@ -12,6 +12,7 @@
 
 pub mod accounting;
 mod balancers;
+pub mod bisection;
 pub mod capacity;
 mod dispatches;
 mod execution;

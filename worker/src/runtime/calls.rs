@@ -83,9 +83,9 @@ pub(super) fn execute(
             }
             let ending = ending?;
             // Earlier calls may have left the memory or the threads that this call lacked.
-            if interpreter.is_used
-                && matches!(ending.cause, Cause::MemoryLimit | Cause::ProcessLimit)
-            {
+            let was_crowded = interpreter.is_used
+                && matches!(ending.cause, Cause::MemoryLimit | Cause::ProcessLimit);
+            if std::mem::take(&mut run.must_repeat) || was_crowded {
                 interpreter = Interpreter::start(context, &interpreter.environment, cancel, &wake)?;
                 run.resume(&mut interpreter, &wake)?;
                 continue;

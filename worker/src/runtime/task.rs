@@ -8,6 +8,7 @@ use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 
 use super::cancel::Cancel;
+use crate::logic::bisection::Bisection;
 use crate::logic::job::JobSpec;
 use crate::logic::{AttemptId, TaskEnd};
 
@@ -26,6 +27,8 @@ pub trait RemainingTasks {
     fn lend(&mut self) -> Result<(), String>;
     /// Ends the loan, if there is one.
     fn reclaim(&mut self);
+    /// Returns what is known of bad rows among them.
+    fn bisection(&mut self) -> &mut Bisection;
 }
 
 /// One task to execute.

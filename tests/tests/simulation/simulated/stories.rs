@@ -118,6 +118,13 @@ fn a_failed_task_holds_back_only_its_own_follower() {
 }
 
 #[test]
+fn a_retry_waits_for_its_delay() {
+    let reported = results::retries_wait(None);
+    happened(&reported, &[]);
+    assert_eq!(reported.job(JOB).state, JobState::Failed);
+}
+
+#[test]
 fn a_submission_whose_acknowledgement_was_lost_is_accepted_once() {
     let reported = changes::the_acknowledgement_of_a_submission_is_lost();
     happened(&reported, &["the acknowledgement was lost", "it was submitted again"]);

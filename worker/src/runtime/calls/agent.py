@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import faulthandler
 import functools
+import importlib
 import mmap
 import os
 import resource
@@ -120,6 +121,8 @@ class Agent:
         self.progress = os.environ["REMUDA_PROGRESS"]
         # Set this to have the worker collect the folder of outputs after the call.
         self.has_outputs = False
+        # Set this to make the current call the interpreter's last. Workers before 0.5.0 ignore it.
+        self.is_spent = False
         # The secret texts, the longest first. Workers of release 0.2.0 lack this.
         self.hidden: list[bytes] = []
         # Counts calls; it is odd while the worker answers requests.
@@ -266,6 +269,8 @@ class Agent:
                     self._send(b"P")
             elif kind == b"H":
                 self.hidden = sorted(filter(None, body.split(b"\0")), key=len, reverse=True)
+            elif getattr(runner, "takes_lists", False):
+                self._run_together(runner, body)
             else:
                 self._run_batch(runner, body)
 
@@ -323,11 +328,60 @@ class Agent:
                         self._write(message[written:])
                 os.fchdir(self._scratch)
             else:
-                self._hand_over(runner, result, (wall, cpu), is_spent)
+                self._hand_over(runner, result, (wall, cpu), is_spent or self.is_spent)
             if self._peak > self._least_peak:
                 result = None
                 self._reset_peak()
             began = monotonic_ns()
+
+    def _run_together(self, runner: Any, body: bytes) -> None:
+        """Gives a whole batch to one call of the function. Its first row gets the streams."""
+        self.index, count, self.attempt, _ = BATCH.unpack_from(body)
+        offsets = struct.unpack_from(f"<{count + 1}Q", body, BATCH.size)
+        base = BATCH.size + 8 * (count + 1) - offsets[0]
+        items = [body[base + start : base + end] for start, end in zip(offsets, offsets[1:])]
+        self._reset_peak()
+        self._cpu = cpu_ns()
+        began = monotonic_ns()
+        self._serial += 1
+        results = runner.call_together(self.index, items)
+        wall = monotonic_ns() - began
+        cpu, is_spent = self._inspect()
+        self._calls_left -= 1
+        self._take_back_streams()
+        is_spent |= self.is_spent or not self._calls_left or any(it.closed for it in self._streams)
+        with self._lock:
+            self._serial += 1
+            self._loans = 0
+        if results is not None:
+            self._report_rows(runner, results, (wall // count, cpu // count), is_spent)
+        elif is_spent:
+            # The worker divides the batch then too.
+            os._exit(1)
+        else:
+            self._empty_pipes(is_spent=False)
+            self._clean()
+            self._send(b"D")
+
+    def _report_rows(
+        self, runner: Any, results: list[Any], times: tuple[int, int], is_spent: bool
+    ) -> None:
+        has_files = self.has_outputs or self._unwritten.poll(0) or self._printed[0]
+        usage = END.pack(b"V", 0, *times, self._peak)[HEAD.size :]
+        last_row = len(results) - 1 if is_spent else None
+        messages: list[bytes] = []
+        for row, result in enumerate(results):
+            if type(result) is bytes and not has_files and row != last_row:
+                messages += HEAD.pack(b"V", USAGE_BYTES + len(result)), usage, result
+                continue
+            self._write(b"".join(messages))
+            messages.clear()
+            # A hand-over ends a call of its own.
+            self._serial += 1
+            self._hand_over(runner, result, times, row == last_row)
+            has_files = False
+        self._write(b"".join(messages))
+        os.fchdir(self._scratch)
 
     def flush(self) -> None:
         """Writes what C, the streams and their replacements hold. Needs a worker after release 0.3.0."""
@@ -408,9 +462,10 @@ class Agent:
             self._strays.check(os.fstat(self._files[0]).st_size)
         files.update(getattr(runner, "last_files", dict)())
         try:
-            os.makedirs(self.outputs, exist_ok=True)
             for name, content in files.items():
-                with open(os.path.join(self.outputs, name), "xb") as file:
+                path = os.path.join(self.outputs, name)
+                os.makedirs(os.path.dirname(path), exist_ok=True)
+                with open(path, "xb") as file:
                     file.write(content)
         except OSError as error:
             sys.exit(f"remuda: cannot write the result of the call: {error}")
@@ -518,7 +573,11 @@ def main() -> None:
         os.register_at_fork(after_in_child=lambda: faulthandler.unregister(signal.SIGTERM))
     from remuda._runner import Runner
 
-    Agent(int(memory_bytes), flush_c).serve(Runner)
+    runner_of: Callable[[Agent, bytes], Any] = Runner
+    # The jobs of releases before 0.5.0 lack this.
+    with contextlib.suppress(ModuleNotFoundError):
+        runner_of = importlib.import_module("remuda._batch_runner").runner_of
+    Agent(int(memory_bytes), flush_c).serve(runner_of)
 
 
 if __name__ == "__main__":

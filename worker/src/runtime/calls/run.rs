@@ -2,7 +2,7 @@
 //!
 //! The slot always has one current call. It claims the following calls for a batch, and gives back
 //! the unstarted ones at the batch's deadline. The agent starts no call after the deadline, so a
-//! slow call does not delay the others.
+//! slow call does not delay the others. With `batch_size`, all calls of a batch start together.
 
 use std::fs;
 use std::ops::Range;
@@ -49,6 +49,9 @@ const BATCH: Duration = Duration::from_millis(10);
 
 /// The maximum bytes of items in a batch, unless its first item alone is larger.
 const BATCH_BYTES: u64 = 1 << 20;
+
+/// The same for calls that run together.
+const JOINT_BATCH_BYTES: u64 = 256 << 20;
 
 /// How long the slot sleeps between reads while many short calls remain. Waking the slot for each
 /// result would cost the interpreter more than the call itself.
@@ -104,6 +107,8 @@ pub(super) struct Run<'a> {
     /// True if the interpreter ends after this call.
     is_fresh: bool,
     long_call: Option<LongCall>,
+    /// True if a batch has taken the interpreter with it, so that the current call has no outcome.
+    pub(super) must_repeat: bool,
     /// For a job with checkpoints: the saver of the current call, and why that has started fresh.
     saver: Option<(Saver, Option<String>)>,
     /// The disk during the current call.
@@ -135,6 +140,7 @@ impl<'a> Run<'a> {
             is_preparing: false,
             is_fresh: false,
             long_call: None,
+            must_repeat: false,
             saver: None,
             disk: DiskWatch::default(),
             cache: context.inputs.cache().map(FoundCache::new),
@@ -178,13 +184,25 @@ impl<'a> Run<'a> {
     ) -> Result<Ending, RunError> {
         (self.long_call, self.is_fresh) = (None, is_fresh);
         self.load(interpreter);
-        self.send_batch(interpreter, !is_fresh)?;
+        self.send_batch(interpreter, !is_fresh || self.runs_together())?;
         let ending = self.follow(interpreter, wake)?;
         if is_fresh {
             interpreter.end(self.context, false, wake)?;
         }
         interpreter.files.clear();
         Ok(ending)
+    }
+
+    fn runs_together(&self) -> bool {
+        self.task.spec.options.batch_size > 0
+    }
+
+    /// Makes the next batch smaller than the present one, which has failed.
+    fn narrow(&mut self) {
+        if self.runs_together() {
+            let first = self.task.index.0;
+            self.following.bisection().note_failure(first..first + 1 + self.claimed);
+        }
     }
 
     fn load(&mut self, interpreter: &mut Interpreter) {
@@ -208,7 +226,8 @@ impl<'a> Run<'a> {
         let first = origin(description, self.task.index)?.0;
         self.give_back();
         self.claimed = if may_claim { self.following.claim() } else { 0 };
-        let mut count = 1 + self.claimed;
+        let mut count = (1 + self.claimed).min(self.following.bisection().limit(self.task.index.0));
+        let space = if self.runs_together() { JOINT_BATCH_BYTES } else { BATCH_BYTES };
         // The items of a retry are consecutive only within one of its runs.
         let mut runs = description.retry.iter().flat_map(|retry| &retry.tasks);
         if let Some(run) = runs.find(|run| run.contains(&first)) {
@@ -217,7 +236,7 @@ impl<'a> Run<'a> {
         let (offsets, text) =
             match interpreter.loaded.as_ref().and_then(|loaded| loaded.items.as_ref()) {
                 Some(items) => patiently(self.context, self.cancel, || {
-                    items.items(first..first + count, BATCH_BYTES, self.cancel)
+                    items.items(first..first + count, space, self.cancel)
                 })?,
                 None => (vec![0; count as usize + 1], Vec::new()),
             };
@@ -272,7 +291,9 @@ impl<'a> Run<'a> {
                 continue;
             }
             if is_late && self.long_call.is_none() {
-                self.give_back();
+                if !self.runs_together() {
+                    self.give_back();
+                }
                 self.list(interpreter);
             }
             if let Some((saver, _)) = &mut self.saver {
@@ -406,6 +427,7 @@ impl<'a> Run<'a> {
                 let goes_on = !is_spent && !self.is_fresh;
                 let private = if goes_on { Private::Scratch } else { Private::Nothing };
                 let end = if has_failed {
+                    self.narrow();
                     End::Failed { exit_code: 1, cause: Cause::None }
                 } else {
                     End::Succeeded
@@ -418,6 +440,10 @@ impl<'a> Run<'a> {
                 }
                 interpreter.send(&wire::reply(Ok(&[])));
                 return Ok(self.ended(ending, Usage { wall, ..usage }));
+            }
+            Report::Divide => {
+                self.narrow();
+                return Ok(Step::SendBatch);
             }
             Report::Paused { deadline_ns } if deadline_ns == self.deadline_ns => {
                 self.long_call = None;
@@ -600,7 +626,14 @@ impl<'a> Run<'a> {
             self.await_last_checkpoint(interpreter, wake)?;
         }
         interpreter.end(self.context, cause == Cause::TimeLimit, wake)?;
+        self.narrow();
+        self.must_repeat = self.runs_together()
+            && self.claimed > 0
+            && ![Cause::InputFailed, Cause::DiskFull].contains(&cause);
         self.give_back();
+        if self.must_repeat {
+            return Ok(Ending::exit(EXIT_KILLED));
+        }
         let (exit_code, cause, reason) = match (
             cause,
             interpreter.exit_code().unwrap_or(EXIT_KILLED),

@@ -53,6 +53,7 @@ pub(super) fn fetch(
                 .next_if(|written| written.task_index == task)
                 .map(|written| written.outputs);
             let mut outputs = outputs.unwrap_or_default();
+            context.client.expand(&mut outputs).map_err(|error| failed(&error))?;
             let has_fetched =
                 pack(&context.client, &mut outputs).map_err(|error| failed(&error))?;
             wire::add_outputs(&mut reply, &outputs);

@@ -38,6 +38,8 @@ pub(super) enum Report {
     /// `E`: the call has ended, and its result and other outputs are in the folder. The agent waits
     /// for a reply. `is_spent` says that the interpreter must run no further call.
     Ended { usage: Usage, has_failed: bool, is_spent: bool },
+    /// `D`: the calls that ran together have raised, and none has an outcome.
+    Divide,
     /// `X`: the batch with this deadline is over, and its remaining calls have not started.
     Paused { deadline_ns: u64 },
     /// `F`: asks for the path of a stored file or tree.
@@ -60,7 +62,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Option<(Report, usize)>, Garbled> {
         return Ok(None);
     };
     let length = u32::from_le_bytes(*length) as usize;
-    if length > USAGE_BYTES + PACKED_OUTPUT_BYTES || !b"SPVEXFRLU".contains(&kind) {
+    if length > USAGE_BYTES + PACKED_OUTPUT_BYTES || !b"SPVEDXFRLU".contains(&kind) {
         return Err(Garbled);
     }
     let Some(mut body) = rest.get(..length) else { return Ok(None) };
@@ -72,6 +74,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Option<(Report, usize)>, Garbled> {
         b'E' => {
             Report::Ended { usage: usage(body)?, has_failed: flag(body)?, is_spent: flag(body)? }
         }
+        b'D' => Report::Divide,
         b'X' => Report::Paused { deadline_ns: number(body)? },
         b'F' => {
             let file = FileId(u128::from_be_bytes(take(body)?));

@@ -49,6 +49,9 @@ impl Sentences<'_> {
                 Some(state) => format!("the job waits for job {text}, which is {state}"),
                 None => format!("the job waits for job {text} to finish"),
             },
+            Reason::RetryDelay => format!(
+                "the last attempt has failed, and the next retry is due in {number} s (--retry-delay)"
+            ),
             Reason::AtMost => {
                 let of = if text.is_empty() { "this job".to_owned() } else { format!("{text:?}") };
                 format!("{} of {of} run, and {number} may (--at-most)", tasks(number))

@@ -1,0 +1,197 @@
+"""Reports what an interpreter reads and writes, as far as Python shows that.
+
+The hooks stay for good, so only maps with reuse or resume get them, in interpreters of their own.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import sys
+import threading
+import types
+from typing import Any, Callable, Protocol
+
+from .. import _reads
+from .._packing import _modules
+from .._reads import Read
+
+# The compiled parts of these get their data through Python.
+_TRANSPARENT = frozenset(
+    "numpy pandas scipy sklearn matplotlib PIL yaml pydantic_core markupsafe regex charset_normalizer "  # noqa: SIM905
+    "kiwisolver contourpy psutil orjson msgpack xxhash remuda".split()
+)
+
+# pandas imports Arrow in any case, but these only for files.
+_ARROW_READERS = ("_parquet", "_dataset", "_csv", "_json", "_feather", "_orc")
+
+_CHILDREN = Read(_reads.UNSEEN, "what child processes read", _reads.RUNS_CODE)
+_UNSEEN_EVENTS = {
+    **dict.fromkeys(("subprocess.Popen", "os.system", "os.posix_spawn", "os.fork"), _CHILDREN),
+    "socket.connect": Read(_reads.UNSEEN, "what comes over the network", _reads.READS_NO_FILES),
+    "sqlite3.connect": Read(_reads.UNSEEN, "what sqlite3 reads", _reads.READS_FILES),
+}
+
+_PACKAGE = os.path.dirname(os.path.dirname(__file__)) + os.sep
+
+
+class Listener(Protocol):
+    def on_path(self, kind: str, path: str, caller: types.FrameType) -> None: ...
+    def share(self, read: Read) -> None: ...
+
+
+def stack(frame: types.FrameType | None) -> list[types.FrameType]:
+    frames = []
+    while frame:
+        frames.append(frame)
+        frame = frame.f_back
+    return frames
+
+
+def is_ours(frame: types.FrameType) -> bool:
+    return frame.f_code.co_filename.startswith(_PACKAGE)
+
+
+def _is_users(frame: types.FrameType) -> bool:
+    return _modules.is_users(str(frame.f_globals.get("__name__")))
+
+
+def _imports_library(caller: types.FrameType) -> bool:
+    return any(
+        frame.f_code.co_name == "<module>" and not _is_users(frame) for frame in stack(caller)
+    )
+
+
+class Hooks:
+    """Making it installs them."""
+
+    def __init__(self, listener: Listener) -> None:
+        self._listener = listener
+        # The threads that are inside the listener, whose own reads do not count.
+        self.busy: set[int] = set()
+        handlers: dict[str, Callable[..., None]] = {
+            "open": self._on_open,
+            "os.listdir": self._on_listing,
+            "os.scandir": self._on_listing,
+            "os.mkdir": lambda caller, path, *_: self._on_path(_reads.WRITE, caller, path),
+            "os.rename": lambda caller, _, path, *__: self._on_path(_reads.WRITE, caller, path),
+            "import": self._on_import,
+            "ctypes.dlopen": self._on_library,
+        }
+        for event, read in _UNSEEN_EVENTS.items():
+            handlers[event] = functools.partial(self._on_unseen, read)
+
+        def audit(event: str, arguments: tuple[Any, ...]) -> None:
+            if event in handlers:
+                self._report(handlers[event], arguments)
+
+        sys.addaudithook(audit)
+        # Python has no events for these.
+        for name in ("stat", "lstat", "access"):
+            self._wrap_status(name)
+        variables: Any = type(os.environ)
+        variables.__getitem__ = self._wrapped(variables.__getitem__, self._on_variable)
+        variables.__iter__ = self._wrapped(variables.__iter__, self._on_all_variables)
+
+    def _report(self, handler: Callable[..., None], arguments: tuple[Any, ...]) -> None:
+        thread = threading.get_ident()
+        if thread in self.busy:
+            return
+        self.busy.add(thread)
+        try:
+            hook = sys._getframe(1)
+            caller = hook.f_back or hook
+            # The runner calls a function such as `os.listdir` itself.
+            if not is_ours(caller) or caller.f_globals["__name__"] == "remuda._runner":
+                handler(caller, *arguments)
+        except Exception as error:
+            # The call must not fail for it. A read of an unknown kind counts as changed.
+            self._listener.share(Read("error", f"a read that was not understood ({error!r})"))
+        finally:
+            self.busy.discard(thread)
+
+    def _wrapped(self, original: Callable[..., Any], handler: Callable[..., None]) -> Any:
+        @functools.wraps(original)
+        def wrapper(*arguments: Any, **keywords: Any) -> Any:
+            self._report(handler, arguments)
+            return original(*arguments, **keywords)
+
+        return wrapper
+
+    def _wrap_status(self, name: str) -> None:
+        import pathlib
+
+        original = getattr(os, name)
+        wrapper = self._wrapped(original, functools.partial(self._on_path, _reads.STATUS))
+        wrapper.__module__ = "os"
+        setattr(os, name, wrapper)
+        for able in (
+            os.supports_dir_fd,
+            os.supports_fd,
+            os.supports_follow_symlinks,
+            os.supports_effective_ids,
+        ):
+            if original in able:
+                able.add(wrapper)
+        # Before Python 3.11, pathlib keeps the functions that it has found at its import.
+        if accessor := getattr(pathlib, "_normal_accessor", None):
+            setattr(accessor, name, wrapper)
+
+    def _on_path(self, kind: str, caller: types.FrameType, path: Any = None, *_: object) -> None:
+        if isinstance(path, (str, bytes, os.PathLike)):
+            path = os.fsdecode(path)
+            # After a link, `..` leads elsewhere than the text says.
+            absolute = os.path.realpath(path) if ".." in path else os.path.abspath(path)
+            self._listener.on_path(kind, absolute, caller)
+
+    def _on_open(self, caller: types.FrameType, path: Any, mode: object, flags: int) -> None:
+        if isinstance(path, str) and "/__pycache__/" in path:
+            # Bytecode stands for its source.
+            folder, _, name = path.rpartition("/__pycache__/")
+            path = f"{folder}/{name.partition('.')[0]}.py"
+            flags = os.O_RDONLY
+        if flags & os.O_ACCMODE != os.O_WRONLY and not flags & (os.O_TRUNC | os.O_EXCL):
+            self._on_path(_reads.CONTENT, caller, path)
+        if flags & os.O_ACCMODE != os.O_RDONLY:
+            self._on_path(_reads.APPEND if flags & os.O_APPEND else _reads.WRITE, caller, path)
+
+    def _on_listing(self, caller: types.FrameType, path: Any) -> None:
+        if "importlib._bootstrap" not in caller.f_code.co_filename:
+            self._on_path(_reads.LISTING, caller, "." if path is None else path)
+
+    def _on_import(self, caller: types.FrameType, name: str, file: str | None, *_: object) -> None:
+        package, _dot, inner = name.partition(".")
+        if name.startswith("multiprocessing.popen"):
+            self._listener.share(_CHILDREN)
+        # Only a compiled module comes with its file.
+        if not file or package in _TRANSPARENT or "/lib-dynload/" in file or "__mypyc" in name:
+            return
+        is_idle = package == "pyarrow" and inner not in _ARROW_READERS
+        reach = _reads.READS_NO_FILES if is_idle else _reads.READS_FILES
+        self._listener.share(Read(_reads.UNSEEN, f"what {package.lstrip('_')} reads", reach))
+        self._on_path(_reads.CONTENT, caller, file)
+
+    def _on_library(self, caller: types.FrameType, name: object) -> None:
+        if name:
+            self._listener.share(Read(_reads.UNSEEN, "what ctypes reads", _reads.READS_FILES))
+
+    def _on_unseen(self, read: Read, caller: types.FrameType, *_: object) -> None:
+        # Libraries look at the machine when they are imported.
+        if not _imports_library(caller):
+            self._listener.share(read)
+
+    def _on_variable(self, caller: types.FrameType, _: object, name: str | bytes) -> None:
+        reader = caller
+        while reader.f_back and reader.f_globals.get("__name__") in ("os", "collections.abc"):
+            # `_on_all_variables` has seen these.
+            if reader.f_code.co_name in ("copy", "__iter__"):
+                return
+            reader = reader.f_back
+        if not is_ours(reader) and isinstance(name, (str, bytes)):
+            self._listener.share(
+                Read(_reads.VARIABLE, os.fsdecode(name), "own" * _is_users(reader))
+            )
+
+    def _on_all_variables(self, caller: types.FrameType, _: object) -> None:
+        if not _imports_library(caller):
+            self._listener.share(Read(_reads.VARIABLE, _reads.ALL_VARIABLES))

@@ -1,0 +1,218 @@
+"""Collects the reads of each call, and adds them to its result. See `_reads.py` for their form."""
+
+from __future__ import annotations
+
+import json
+import os
+import pathlib
+import sys
+import threading
+import types
+from collections.abc import Sequence
+from typing import Any
+
+from .. import _once, _reads, _task
+from .._packing import _modules
+from .._reads import Link, Read
+from ._hooks import Hooks, is_ours, stack
+from ._kept_state import KeptState
+from ._parcels import PACKED_BYTES, RESULT, Outcome
+from ._script import Script
+
+_NO_DATA = ("/proc/", "/sys/", "/dev/")
+_WRITES = (_reads.WRITE, _reads.APPEND)
+
+# What these load outlasts the call, as does what a module loads.
+_LOADERS = (Script.__init__.__code__, _once.Built.__init__.__code__)
+
+
+class Observer:
+    """An interpreter has one."""
+
+    def __init__(self, agent: _task.Agent) -> None:
+        self._states = _reads.LocalStates()
+        # The folders that the worker provides, each with the start of its names, or "" if it does not count.
+        self._roots: dict[str, str] = {}
+        self._above_roots = {os.sep}
+        self._shared: set[Read] = set()
+        self._unlinked: list[Read] = []
+        self._links: dict[str, Link] = {}
+        self._unsent: dict[str, Link] = {}
+        self._link = ""
+        # The reads of the current call by their kinds and names, and those of them that loaders have made.
+        self._current: dict[tuple[str, str], Read] = {}
+        self._loaded: set[tuple[str, str]] = set()
+        self._kept: KeptState | None = None
+        header = _task.header
+        local = _task.code_folders[1 : len(header["code"]) - header["package_trees"]]
+        for folder in _task.code_folders:
+            self.add_root(folder, _reads.CODE if folder in local else "")
+        for path in (agent.outputs, agent.progress):
+            self.add_root(os.path.dirname(path), "")
+        if os.path.realpath(temporary := os.environ.get("TMPDIR", "/")) in self._roots:
+            self.add_root(temporary, "")
+        self.share(Read(_reads.MACHINE, "" if header["software"] else os.uname().nodename))
+        self._hooks = Hooks(self)
+
+    def begin_job(self) -> None:
+        self._unsent = dict(self._links)
+
+    def add_root(self, folder: str, prefix: str) -> None:
+        if self._roots.get(folder) != prefix:
+            for path in (folder, _real_path(folder)):
+                self._roots[path] = prefix
+                self._above_roots.update(map(str, pathlib.PurePath(path).parents))
+
+    def add_upload(self, folder: str, label: str) -> None:
+        """One without a label counts as a whole."""
+        if label or folder not in self._roots:
+            self.add_root(folder, label and f"{_reads.UPLOAD}{label}/")
+
+    def share(self, read: Read) -> None:
+        """Makes a read count for this call and all later ones."""
+        if read not in self._shared:
+            self._shared.add(read)
+            self._unlinked.append(read)
+
+    def on_path(self, kind: str, path: str, caller: types.FrameType) -> None:
+        name = self._name_of(path)
+        if not name or (_reads.WRITE, name) in self._current:
+            return
+        if kind == _reads.STATUS and path in self._above_roots:
+            return
+        known = self._current.get((kind, name))
+        if known and known.state == _reads.ABSENT:
+            # A call that waits for a file has used the one that came.
+            del self._current[kind, name]
+            known = None
+        if known:
+            self.add(known, caller)
+        elif name != path or kind in _WRITES:
+            self.add(Read(kind, name), caller)
+        elif (state := self._states.of(kind, path)) is not None:
+            self.add(Read(kind, name, state), caller)
+
+    def add(self, read: Read, caller: types.FrameType) -> None:
+        key = read.kind, read.name
+        self._current.setdefault(key, read)
+        if read.kind not in _WRITES and key not in self._loaded and self._is_loading(caller):
+            self._loaded.add(key)
+
+    def _name_of(self, path: str) -> str:
+        """Returns "" for a path that does not count."""
+        folder = path
+        while folder and folder not in self._roots:
+            folder = folder.rpartition(os.sep)[0]
+        if folder:
+            return self._roots[folder] and self._roots[folder] + path[len(folder) + 1 :]
+        is_device = (path + os.sep).startswith(_NO_DATA) and not path.startswith("/dev/shm/")
+        return "" if is_device or _modules.is_installed(path + os.sep) else path
+
+    def _is_loading(self, caller: types.FrameType) -> bool:
+        frames = stack(caller)
+        if (main := threading.main_thread().ident) != threading.get_ident():
+            frames += stack(sys._current_frames().get(main or 0))
+        for frame in frames:
+            if frame.f_code in _LOADERS or "importlib._bootstrap" in frame.f_code.co_filename:
+                return True
+        kept = self._kept = self._kept or KeptState(_once.models())
+        # The lowest frames are those of the agent.
+        lowest = max((at for at, frame in enumerate(frames) if is_ours(frame)), default=len(frames))
+        return kept.watch([frame for frame in frames[:lowest] if _may_keep(frame)])
+
+    def end_call(self, outcome: Outcome) -> Outcome:
+        own = self._take_reads() if self._current or self._unlinked else []
+        return self._with_reads(outcome, self._link, own)
+
+    def end_batch(self, outcomes: list[Outcome], rows: Sequence[Sequence[Any]]) -> list[Outcome]:
+        """A file that rows name counts for those rows, and any other for all."""
+        by_name: dict[str, list[Read]] = {}
+        for read in self._take_reads():
+            by_name.setdefault(read.name, []).append(read)
+        if not by_name:
+            return [self._with_reads(outcome, self._link, []) for outcome in outcomes]
+        named = [self._names_in(row) & by_name.keys() for row in rows]
+        common = sorted(set(by_name).difference(*named))
+        link = self._new_link([read for name in common for read in by_name[name]])
+        return [
+            self._with_reads(outcome, link, [read for name in names for read in by_name[name]])
+            for outcome, names in zip(outcomes, named)
+        ]
+
+    def _names_in(self, row: Sequence[Any]) -> set[str]:
+        paths = (value for value in row if isinstance(value, (str, pathlib.PurePath)))
+        return {self._name_of(os.path.abspath(path)) for path in paths}
+
+    def _take_reads(self) -> list[Read]:
+        """Ends a call, and returns the reads that count only for it."""
+        self._hooks.busy.add(threading.get_ident())
+        current, self._current = self._current, {}
+        has_kept = bool(self._kept and self._kept.has_changed())
+        written = {name for kind, name in list(current) if kind in _WRITES}
+        own = []
+        for key, read in list(current.items()):
+            if not (settled := self._settled(read, read.name in written)):
+                continue
+            if read.kind not in _WRITES and (has_kept or key in self._loaded):
+                self.share(settled)
+            else:
+                own.append(settled)
+        self._loaded.clear()
+        self._kept = None
+        if self._unlinked:
+            unlinked, self._unlinked = self._unlinked, []
+            self._link = self._new_link(unlinked)
+            self._links[self._link] = self._unsent[self._link]
+        self._hooks.busy.discard(threading.get_ident())
+        return own
+
+    def _settled(self, read: Read, is_written: bool) -> Read | None:
+        """Returns None for a temporary file, and for a look at the place of an output."""
+        if is_written and (read.kind == _reads.STATUS or read.state == _reads.ABSENT):
+            return None
+        if not read.name.startswith(os.sep):
+            return read
+        if read.kind == _reads.WRITE:
+            state = self._states.of(read.kind, read.name) or _reads.ABSENT
+            return None if state == _reads.ABSENT else read._replace(state=state)
+        return read if read.state == _reads.ABSENT or os.path.exists(read.name) else None
+
+    def _new_link(self, reads: list[Read]) -> str:
+        link = self._link, sorted(reads)
+        name = _reads.digest(json.dumps(link).encode())
+        self._unsent[name] = link
+        return name
+
+    def _with_reads(self, outcome: Outcome, link: str, own: list[Read]) -> Outcome:
+        if not isinstance(outcome, bytes) and outcome[0]:
+            return outcome
+        reads = link.encode()
+        if own or self._unsent:
+            reads += json.dumps([own, self._unsent], separators=(",", ":")).encode()
+            self._unsent = {}
+        if not isinstance(outcome, bytes):
+            return False, {**outcome[1], _reads.OUTPUT: reads}
+        whole = _reads.appended(outcome, reads)
+        return (
+            whole
+            if len(whole) <= PACKED_BYTES
+            else (False, {RESULT: outcome, _reads.OUTPUT: reads})
+        )
+
+
+def _may_keep(frame: types.FrameType) -> bool:
+    """False for Remuda and the standard library, whose counters and caches hold no data."""
+    file = frame.f_code.co_filename
+    is_standard = file.startswith("<frozen") or (
+        _modules.is_installed(file) and "-packages/" not in file
+    )
+    return not (is_standard or is_ours(frame))
+
+
+def _real_path(path: str) -> str:
+    """Unlike `os.path.realpath`, this looks at no folder on the way, which would count as a read."""
+    descriptor = os.open(path, os.O_PATH)
+    try:
+        return os.readlink(f"/proc/self/fd/{descriptor}")
+    finally:
+        os.close(descriptor)

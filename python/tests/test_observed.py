@@ -1,0 +1,234 @@
+"""Reuse and resume know what calls have read. `OBSERVED_SEEDS` sets the number of random scripts."""
+
+import json
+import os
+import pathlib
+import random
+
+import fsspec
+import pytest
+
+import remuda
+
+ITEMS = range(3)
+
+DEFINITIONS = """
+import functools, glob, importlib, json, pathlib, pickle, subprocess
+from concurrent.futures import ThreadPoolExecutor
+import kit
+def at(name):
+    return pathlib.Path(HERE, "data", name)
+@functools.lru_cache(1)
+def cached():
+    return at("cached").read_text()
+LAZY = None
+def lazy():
+    global LAZY
+    LAZY = LAZY or at("lazy").read_text()
+    return LAZY
+class Holder:
+    inner = {"cache": {}}
+def held():
+    if not Holder.inner["cache"]:
+        Holder.inner["cache"][0] = at("held").read_text()
+    return Holder.inner["cache"][0]
+def by_default(cache=[]):
+    return (cache or cache.append(at("default").read_text()) or cache)[0]
+def in_thread(path):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(path.read_text).result()
+MODEL = remuda.once(lambda: at("model").read_text())
+"""
+
+# An expression, and the file on which it depends. With {n}, each call has its own.
+WAYS = {
+    "at(f'own{n}').read_text()": "data/own{n}",
+    "open(glob.glob(f'{HERE}/data/g{n}/*.log')[0]).read()": "data/g{n}/a.log",
+    "in_thread(at(f'thread{n}'))": "data/thread{n}",
+    "os.path.getsize(at(f'size{n}'))": "data/size{n}",
+    "len(os.listdir(at(f'list{n}')))": "data/list{n}/{version}",
+    "cached()": "data/cached",
+    "lazy()": "data/lazy",
+    "held()": "data/held",
+    "by_default()": "data/default",
+    "MODEL.get()": "data/model",
+    "importlib.import_module('kit.' + 'plug'.lower()).VALUE": "kit/plug.py",
+    "pickle.loads(b'ckit.saved\\nVALUE\\n.')": "kit/saved.py",
+    "pathlib.Path(kit.__file__).with_name('prompt.md').read_text()": "kit/prompt.md",
+    "subprocess.check_output(['cat', at('child')], text=True)": "data/child",
+}
+
+# A map that resumes needs equal items, so only reuse has these.
+UPLOADED_WAYS = {
+    "entry.read_text()": "corpus/{n}",
+    "open(f'{entry}.side').read()": "corpus/{n}.side",
+    "(entry.parent / 'common').read_text()": "corpus/common",
+    "(FOLDER / str(n)).read_text()": "folder/{n}",
+}
+
+HARMLESS = ["kit/README.md", "kit/unused.py", "data/unread", "out/0"]
+
+MAP = """
+OUT = HERE + "/out"
+FOLDER = client.upload("folder")
+def work(n, entry):
+    os.makedirs(OUT, exist_ok=True)
+    with open(f"{{OUT}}/{{n}}", "w") as file:
+        file.write("done")
+    return [{ways}], os.urandom(4).hex()
+entries = client.upload("corpus").glob("?")
+kept = list(client.options(**{options}).map(work, range(3), entries, name=HERE, **{keywords}))
+FOLDER, OUT = pathlib.Path("folder"), "local"
+print(json.dumps([kept, [work(n, pathlib.Path(f"corpus/{{n}}"))[0] for n in range(3)]]))
+"""
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("OBSERVED_SEEDS", 6))))
+def test_random_edits_run_exactly_the_calls_that_they_reach(scripts, seed):
+    rng = random.Random(seed)
+    resumes = seed % 3 == 2
+    all_ways = WAYS if resumes else {**WAYS, **UPLOADED_WAYS}
+    # Six seeds have each way at least once.
+    ways = sorted({*list(all_ways)[(seed - seed // 3) % 4 :: 4], rng.choice(list(all_ways))})
+    script = DEFINITIONS + MAP.format(
+        ways=", ".join(ways),
+        options={} if resumes else {"reuse": "rows"},
+        keywords={"resume": "auto"} if resumes else {},
+    )
+
+    def edit(file, n, version):
+        scripts.write({file.format(n=n, version=version): f"VALUE = {10**version}"})
+
+    for file in [*WAYS.values(), *UPLOADED_WAYS.values(), *HARMLESS, "kit/__init__.py"]:
+        for n in ITEMS:
+            edit(file, n, 0)
+    before, _ = json.loads(scripts.run(script))
+    files = [all_ways[way] for way in ways] + rng.sample(HARMLESS, 2)
+    rng.shuffle(files)
+    # Nothing sees what a child reads, so that edit comes last. In doubt, more calls run beside one.
+    has_child = "data/child" in files
+    for version, file in enumerate(sorted(files, key="data/child".__eq__), 1):
+        edit(file, item := rng.choice(ITEMS), version)
+        kept, fresh = json.loads(scripts.run(script))
+        if file == "data/child":
+            assert "not compared: what child processes read" in scripts.stderr
+            break
+        assert [values for values, _ in kept] == fresh, (file, scripts.stderr)
+        wanted = [] if file in HARMLESS else [item] if "{n}" in file else list(ITEMS)
+        ran = [n for n in ITEMS if kept[n][1] != before[n][1]]
+        assert ran == wanted or has_child, (file, scripts.stderr)
+        assert resumes or "Warning" not in scripts.stderr
+        before = kept
+
+
+@pytest.fixture
+def again(client, tmp_path):
+    """Maps with reuse, and returns the results of the calls that have run."""
+    seen = set()
+
+    def run(function, items, **options):
+        reusing = client.options(reuse="rows", **options)
+        job = reusing.map(lambda item: (function(item), os.urandom(8)), items, name=str(tmp_path))
+        return [value for value, token in job if token not in seen and not seen.add(token)]
+
+    return run
+
+
+def test_an_entry_of_an_upload_counts_with_what_lies_beside_it(client, again, tmp_path):
+    def run(files):
+        for name, text in files.items():
+            (tmp_path / name).write_text(text)
+        entries = client.upload(tmp_path).glob("*.txt")
+        return again(lambda path: (path.read_text(), path.with_suffix(".skip").exists()), entries)
+
+    assert len(run({"a.txt": "a", "b.txt": "b", "notes": "1"})) == 2
+    assert run({"c.txt": "c", "notes": "2"}) == [("c", False)]
+    assert run({"b.skip": ""}) == [("b", True)]
+
+
+def test_a_program_may_read_beside_its_entry(client, again, tmp_path):
+    def run(files):
+        for name, text in files.items():
+            (tmp_path / name).write_text(text)
+        entries = client.upload(tmp_path).glob("?")
+        return again(lambda path: os.popen(f"cat {path} {path.parent}/index").read(), entries)
+
+    assert run({"a": "a", "b": "b", "index": "1"}) == ["a1", "b1"]
+    assert run({"a": "A", "c": "c"}) == ["A1", "c1"]
+    assert run({"index": "2"}) == ["A2", "b2", "c2"]
+
+
+def test_outputs_are_no_inputs_but_do_not_stay_those_of_other_code(client, again, tmp_path):
+    def run(text):
+        return again(lambda path: pathlib.Path(path).write_text(text), [str(tmp_path / "out")])
+
+    assert [run("a"), run("a"), run("bb"), run("a"), run("a")] == [[1], [], [2], [1], []]
+
+
+def test_stored_files_are_observed_too(client, again, tmp_path):
+    name = tmp_path.name
+    out = f"remuda://{name}-out"
+
+    def copy(n):
+        files = fsspec.filesystem("remuda")
+        files.pipe(f"{out}/{n}", data := files.cat(f"{name}/{n}"))
+        return data
+
+    files = fsspec.filesystem("remuda", client=client)
+    files.pipe({f"{name}/0": b"a", f"{name}/1": b"b"})
+    assert [again(copy, [0, 1]), again(copy, [0, 1])] == [[b"a", b"b"], []]
+    files.pipe(f"{name}/1", b"c")
+    assert again(copy, [0, 1]) == [b"c"]
+
+
+def test_a_swap_of_files_with_equal_size_and_time_counts(again, tmp_path):
+    one, other, aside = (tmp_path / name for name in "abc")
+    for path in (one, other):
+        path.write_text(path.name)
+        os.utime(path, (1, 1))
+    for wanted in ("ab", "ba"):
+        assert again(lambda path: os.popen(f"cat {path}").read(), [one, other]) == list(wanted)
+        one.rename(aside), other.rename(one), aside.rename(other)
+
+
+def test_the_rest_is_declared(again, tmp_path):
+    def run(version=1, pattern="*.db"):
+        return len(again(abs, [1], depends=[tmp_path / pattern, {"service": version}]))
+
+    (tmp_path / "a.db").write_text("1")
+    assert [run(), run(), run(version=2)] == [1, 0, 1]
+    (tmp_path / "b.db").touch()
+    assert run() == 1
+    with pytest.raises(FileNotFoundError, match="typo"):
+        run(pattern="typo")
+
+
+def test_a_variable_counts_and_is_not_stored(scripts):
+    script = """
+        with remuda.LocalCluster(1, folder="cluster") as cluster:
+            reusing = cluster.client.options(reuse="rows")
+            print(*reusing.map(lambda name: len(os.environ[name]), ["MODEL"], name="size"))
+    """
+    for value, other, said in [
+        ("the-small", "1", "1 new"),
+        ("the-small", "2", "1 of 1"),
+        ("the-larger", "2", "variable MODEL"),
+    ]:
+        scripts.env.update(MODEL=value, OTHER=other)
+        assert scripts.run(script) == str(len(value)) and said in scripts.stderr
+    files = [path for path in (scripts.folder / "cluster").rglob("*") if path.is_file()]
+    assert files and not [path for path in files if b"the-small" in path.read_bytes()]
+
+
+def test_a_changed_keyword_is_named(client, tmp_path):
+    client.map(round, [1.5], ndigits=1, name=str(tmp_path), resume=True)
+    with pytest.raises(remuda.FunctionChanged, match="the keyword ndigits"):
+        client.map(round, [1.5], ndigits=2, name=str(tmp_path), resume=True)
+
+
+def test_other_maps_are_not_observed(client, again):
+    def is_hooked(_):
+        return hasattr(os.stat, "__wrapped__")
+
+    assert again(is_hooked, [0]) == [True]
+    assert not any(client.map(is_hooked, range(20)))
