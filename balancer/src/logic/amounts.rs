@@ -46,11 +46,12 @@ impl Amounts {
         if needs.is_excessive { 0 } else { fewest }
     }
 
-    fn entries(&self) -> &[(u32, u32)] {
+    /// Returns the key of each name with its amount.
+    pub(super) fn entries(&self) -> &[(u32, u32)] {
         &self.entries[..self.count.into()]
     }
 
-    fn get(&self, key: u32) -> u32 {
+    pub(super) fn get(&self, key: u32) -> u32 {
         self.entries().iter().find(|it| it.0 == key).map_or(0, |it| it.1)
     }
 

@@ -194,6 +194,10 @@ impl Balancer {
         rooms.sort_unstable();
         rooms.dedup();
         let fits = |needs: &Resources| rooms.iter().any(|capacity| capacity.holds(needs));
+        let contested = |needs: &Resources| {
+            let worker = workers.iter().find(|worker| worker.capacity.holds(needs))?;
+            worker.capacity.contested_by(needs, worker.slot_count)
+        };
         let near = |job: &JobTasks| {
             let count = |worker: &WorkerView| {
                 let site = Site::of(job.near.is_by_worker(), worker.worker, worker.machine);
@@ -229,6 +233,8 @@ impl Balancer {
                 job: id,
                 size,
                 owner: self.tasks.owners.view(job.owner),
+                contest: contested(&job.needs_of(size))
+                    .map(|resource| self.tasks.owners.contest(job.owner, resource)),
                 rank: self.tasks.rank(id, job),
                 priority: job.priority,
                 needs: job.needs_of(size),

@@ -11,16 +11,18 @@ use node::logic::explanations::{Capacity, TaskReason, explain_reply};
 use proto::description::{JobDescription, MemorySize};
 use proto::ids::{JobId, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::{ExplainQuery, JobSubmit};
+use proto::messages::task::ResourceAmount;
 use proto::record::{Record, RecordError, set_request_id};
 use proto::status::Reason;
 use proto::time::{Duration, Instant};
 
 use super::DispatchState;
+use super::amounts::Amounts;
 use super::balancer::Balancer;
 use super::group_role::GroupRole;
 use super::job_tasks::{JobTasks, TaskStatus};
 use super::locality::Locality;
-use super::plan::Resources;
+use super::plan::{Resources, WorkerView};
 use super::workers::WorkerState;
 
 /// The most avoided workers that an explanation names.
@@ -284,12 +286,20 @@ impl Balancer {
         if views.iter().all(|view| view.startable_count(&needs) == 0) {
             let busy = self.tasks.jobs().map(|(_, job)| job.busy_count()).sum();
             let equals = self.competing_jobs(id, job).filter(|(order, _)| order.is_eq()).count();
-            let text = match equals {
+            let turns = match equals {
                 0 => String::new(),
                 1 => "another job of the same priority takes turns with it".to_owned(),
                 count => format!("{count} other jobs of the same priority take turns with it"),
             };
-            reasons.push(TaskReason { number: busy, text, ..with(Reason::SlotsBusy) });
+            let mut reason = TaskReason { number: busy, text: turns, ..with(Reason::SlotsBusy) };
+            let cpus = Resources::new(needs.cpu_milli, 0);
+            if let Some(view) = views.iter().find(|view| view.startable_count(&cpus) > 0) {
+                let turns = if reason.text.is_empty() { "" } else { "; " };
+                reason.text =
+                    format!("{}{turns}{}", lacking_resource(view, job, &needs), reason.text);
+                reason.subject = view.worker;
+            }
+            reasons.push(reason);
         }
         if reasons.is_empty() {
             reasons.push(next.clone());
@@ -310,13 +320,30 @@ fn reason_of(stage: DispatchState) -> Reason {
 /// Returns the suffix that lists a job's named resources when its tasks fit no worker. Empty if the
 /// job needs none.
 fn resources_of(job: &JobTasks) -> String {
-    let record = Record::first(&job.record).and_then(|it| it.open::<JobSubmit, 3>());
-    let description = record.ok().and_then(|(_, [_, _, it])| JobDescription::decode(it).ok());
-    let resources = description.into_iter().flat_map(|it| it.resources).take(8);
+    let resources = named_resources(job).into_iter().take(8);
     let named: Vec<String> =
         resources.map(|(name, amount)| format!("{name:.64}={amount}")).collect();
     match named.is_empty() {
         true => String::new(),
         false => format!("; a task also needs {}", named.join(" and ")),
     }
+}
+
+fn named_resources(job: &JobTasks) -> Vec<(String, u64)> {
+    let record = Record::first(&job.record).and_then(|it| it.open::<JobSubmit, 3>());
+    let description = record.ok().and_then(|(_, [_, _, it])| JobDescription::decode(it).ok());
+    description.into_iter().flat_map(|it| it.resources).collect()
+}
+
+/// Names what keeps a task from the idle slot of a worker.
+fn lacking_resource(view: &WorkerView, job: &JobTasks, needs: &Resources) -> String {
+    let is_lacking = |(name, amount): &(String, u64)| {
+        let resources = Amounts::of([ResourceAmount::new(name, *amount)]);
+        view.startable_count(&Resources { resources, ..Resources::new(needs.cpu_milli, 0) }) == 0
+    };
+    let name = named_resources(job).into_iter().find(is_lacking).map(|(name, _)| name);
+    format!(
+        "{:.64} is in use, and the owners share it by their weights",
+        name.as_deref().unwrap_or("memory")
+    )
 }

@@ -13,7 +13,7 @@ use proto::time::Instant;
 use super::dispatched_runs::{DispatchState, DispatchedRun};
 use super::locality::{InputLocality, Locality, Site};
 use super::moved::Moves;
-use super::owners::Place;
+use super::owners::Standing;
 use super::plan::{Resources, WorkerView};
 use super::retry_delays::RetryDelays;
 use super::stragglers::Stragglers;
@@ -66,7 +66,7 @@ pub struct GrantedJob<'a> {
 pub struct JobTasks {
     pub owner: OwnerId,
     /// The job's place in its owner's queue, and its part of the owner's load.
-    pub(super) noted: (Option<Place>, u64),
+    pub(super) noted: Standing,
     /// The `job_submit` record.
     pub record: Vec<u8>,
     /// The number of tasks in the job, including those of other groups.
@@ -138,7 +138,7 @@ impl JobTasks {
     pub(super) fn new(job: &GrantedJob<'_>, index: LogIndex) -> JobTasks {
         JobTasks {
             owner: job.owner,
-            noted: (None, 0),
+            noted: Standing::default(),
             record: job.record.to_vec(),
             task_count: job.task_count,
             index,

@@ -10,6 +10,7 @@
 pub mod amounts;
 mod answers;
 mod balancer;
+mod contest;
 mod dispatched_runs;
 mod dispatching;
 mod duplicating;

@@ -12,10 +12,36 @@ use proto::messages::owner::{OwnerShares, ShareItem};
 use proto::record::Record;
 use proto::wire::items_of;
 
-use super::plan::OwnerView;
+use super::contest::{Accounts, Contest, Resource};
+use super::plan::{OwnerView, Resources, filled_us, task_load};
 
 /// A job's place in its owner's queue: by rank, then by priority, then by age.
 pub(super) type Place = (Reverse<(i32, i32)>, LogIndex, JobId);
+
+/// What one job adds to its owner.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Standing {
+    /// Set while the job has dispatchable tasks.
+    pub(super) place: Option<Place>,
+    pub(super) load: Load,
+}
+
+/// The load of some tasks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Load {
+    pub(super) of_cpus: u64,
+    /// The microseconds of the prefetch window that they fill together.
+    pub(super) filled_us: u64,
+}
+
+impl Load {
+    pub(super) fn of(needs: &Resources, mean_us: Option<f64>, count: u64) -> Load {
+        Load {
+            of_cpus: task_load(needs, mean_us).saturating_mul(count),
+            filled_us: filled_us(mean_us).saturating_mul(count),
+        }
+    }
+}
 
 /// The weights and ranks that the masters of a closed cluster send.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +72,7 @@ struct Owner {
     /// The load that was ever dispatched, divided by the weight. It decides between owners with the
     /// same load, as on a cluster with fewer slots than owners.
     served: f64,
+    accounts: Accounts,
 }
 
 /// All owners with jobs in this group.
@@ -57,6 +84,8 @@ pub(super) struct Owners {
     /// The `served` of the last owner before its last dispatch. An owner who was idle continues
     /// from here, and so cannot save up turns.
     clock: f64,
+    /// The same for each other resource.
+    clocks: BTreeMap<Resource, f64>,
 }
 
 impl Owners {
@@ -89,27 +118,49 @@ impl Owners {
     pub(super) fn update(
         &mut self,
         owner: OwnerId,
-        old: (Option<Place>, u64),
-        new: (Option<Place>, u64),
+        needs: &Resources,
+        old: Standing,
+        new: Standing,
     ) {
         let Some(known) = self.owners.get_mut(&owner) else { return };
-        known.load = known.load.wrapping_sub(old.1).wrapping_add(new.1);
-        if old.0 != new.0 {
+        known.load = known.load.wrapping_sub(old.load.of_cpus).wrapping_add(new.load.of_cpus);
+        let added_us = new.load.filled_us.wrapping_sub(old.load.filled_us);
+        for (resource, amount) in needs.others() {
+            let account = known.accounts.entry(resource).or_default();
+            account.load = account.load.wrapping_add(added_us.wrapping_mul(amount));
+            if old.place.is_none() && new.place.is_some() {
+                account.served =
+                    account.served.max(self.clocks.get(&resource).copied().unwrap_or(0.0));
+            }
+        }
+        if old.place != new.place {
             if known.waiting.is_empty() {
                 known.served = known.served.max(self.clock);
             }
-            old.0.iter().for_each(|place| _ = known.waiting.remove(place));
-            known.waiting.extend(new.0);
+            old.place.iter().for_each(|place| _ = known.waiting.remove(place));
+            known.waiting.extend(new.place);
         }
     }
 
     /// Records a dispatch.
-    pub(super) fn serve(&mut self, owner: OwnerId, load: u64) {
+    pub(super) fn serve(&mut self, owner: OwnerId, needs: &Resources, load: Load) {
         let weight = self.weight(owner);
-        if let Some(known) = self.owners.get_mut(&owner) {
-            self.clock = self.clock.max(known.served);
-            known.served += load as f64 / weight;
+        let Some(known) = self.owners.get_mut(&owner) else { return };
+        self.clock = self.clock.max(known.served);
+        known.served += load.of_cpus as f64 / weight;
+        for (resource, amount) in needs.others() {
+            let account = known.accounts.entry(resource).or_default();
+            let clock = self.clocks.entry(resource).or_default();
+            *clock = clock.max(account.served);
+            account.served += load.filled_us as f64 * amount as f64 / weight;
         }
+    }
+
+    /// Returns the planner's view of an owner's use of one resource.
+    pub(super) fn contest(&self, owner: OwnerId, resource: Resource) -> Contest {
+        let account = self.owners.get(&owner).and_then(|known| known.accounts.get(&resource));
+        let account = account.copied().unwrap_or_default();
+        Contest { resource, load: account.load as f64 / self.weight(owner), served: account.served }
     }
 
     pub(super) fn is_drained(&self) -> bool {

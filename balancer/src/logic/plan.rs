@@ -14,6 +14,7 @@ use proto::ids::{JobId, MachineId, NodeId};
 use proto::time::Duration;
 
 use super::amounts::Amounts;
+use super::contest::{self, Contest, Resource};
 use super::locality::Site;
 
 /// The prefetch window. It spans a few hundred round trips, and is short enough to make recalls
@@ -68,6 +69,24 @@ impl Resources {
             && task.memory_bytes <= self.memory_bytes
             && self.resources.lanes(&Amounts::default(), &task.resources) > 0
             && (self.time == Duration::ZERO || task.time <= self.time)
+    }
+
+    /// Returns the resource that limits the number of such tasks on a machine of this size, unless only
+    /// its CPUs or slots do.
+    #[must_use]
+    pub fn contested_by(&self, task: &Resources, slot_count: u64) -> Option<Resource> {
+        let by_cpus = self.cpu_milli.checked_div(self.cpu_of(task)).unwrap_or(u64::MAX);
+        let counts = task.others().map(|(resource, amount)| match resource {
+            Resource::Memory => (self.memory_bytes / task.memory_bytes, resource),
+            Resource::Named(key) => (u64::from(self.resources.get(key)) / amount, resource),
+        });
+        let (count, resource) = counts.min()?;
+        (count <= by_cpus.min(slot_count)).then_some(resource)
+    }
+
+    /// Returns the amounts of all resources but the CPUs.
+    pub(super) fn others(&self) -> impl Iterator<Item = (Resource, u64)> {
+        contest::amounts(self.memory_bytes, &self.resources)
     }
 
     /// Returns the total needs of `count` such tasks.
@@ -207,8 +226,12 @@ const WHOLE_MACHINE_CPUS: u64 = 16;
 pub fn task_load(needs: &Resources, mean_us: Option<f64>) -> u64 {
     let is_whole = needs.cpu_milli == u64::from(ALL_CPUS);
     let cpu_milli = if is_whole { WHOLE_MACHINE_CPUS * 1_000 } else { needs.cpu_milli.max(1_000) };
-    let time_us = mean_us.map_or(u64::MAX, |it| it as u64).clamp(1, WINDOW.as_micros());
-    time_us.saturating_mul(cpu_milli) / 1_000
+    filled_us(mean_us).saturating_mul(cpu_milli) / 1_000
+}
+
+/// Returns the microseconds of the prefetch window that one task fills, for the shares of owners.
+pub(super) fn filled_us(mean_us: Option<f64>) -> u64 {
+    mean_us.map_or(u64::MAX, |it| it as u64).clamp(1, WINDOW.as_micros())
 }
 
 /// The planner's view of the waiting tasks of a job that have one size of memory.
@@ -217,6 +240,7 @@ pub struct JobView {
     pub job: JobId,
     pub size: MemorySize,
     pub owner: OwnerView,
+    pub contest: Option<Contest>,
     /// The job's priority across owners.
     pub rank: i32,
     /// The job's priority among the jobs of its owner.
@@ -255,7 +279,7 @@ pub struct Dispatch {
 /// Decides which tasks to dispatch.
 ///
 /// Workers are served in the order of their [`Need`]. Among jobs of equal rank, the owner with the lowest load
-/// for their weight comes first. Among an owner's jobs of equal priority, the job with the fewest
+/// for their weight comes first, but not with a job that has lost its [`Contest`]. Among an owner's jobs of equal priority, the job with the fewest
 /// dispatched tasks comes first, then the least recently served. A small job therefore finishes
 /// promptly next to a huge one.
 #[must_use]
@@ -315,9 +339,17 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
         job.pending_count -= task_count;
         let owner = job.owner.id;
         let added = (task_count * load) as f64 / job.owner.weight;
+        let added_us = (task_count * filled_us(job.mean_us)) as f64 / job.owner.weight;
+        let needs = job.needs;
         for job in jobs.iter_mut().filter(|job| is_shared && job.owner.id == owner) {
             job.owner.load += added;
             job.owner.served += added;
+            if let Some(contest) = &mut job.contest
+                && let Some((_, amount)) = needs.others().find(|it| it.0 == contest.resource)
+            {
+                contest.load += added_us * amount as f64;
+                contest.served += added_us * amount as f64;
+            }
         }
     }
     dispatches
@@ -334,7 +366,18 @@ fn next_job<'a>(worker: &WorkerView, jobs: &'a mut [JobView]) -> Option<&'a mut 
         let is_welcome = worker.serves(job.owner.id) && !job.refused_by.contains(&worker.worker);
         is_welcome && worker.capacity.holds(&job.needs)
     };
-    jobs.iter_mut().filter(|job| fits(job)).min_by_key(|job| order(job))
+    let claim = |job: &JobView| {
+        let contest = job.contest?;
+        let standing = (contest.load.to_bits(), contest.served.to_bits(), job.owner.id);
+        Some(((job.rank, contest.resource), standing))
+    };
+    let mut winners = BTreeMap::new();
+    for (prize, standing) in jobs.iter().filter(|job| fits(job)).filter_map(claim) {
+        let best = winners.entry(prize).or_insert(standing);
+        *best = standing.min(*best);
+    }
+    let has_lost = |job: &JobView| claim(job).is_some_and(|(prize, own)| winners[&prize] != own);
+    jobs.iter_mut().filter(|job| fits(job) && !has_lost(job)).min_by_key(|job| order(job))
 }
 
 /// Returns the slot time of a worker's whole prefetch window, in microseconds.
@@ -391,6 +434,7 @@ mod tests {
             job: JobId(id),
             size: MemorySize::First,
             owner: OwnerView { weight: 1.0, ..OwnerView::default() },
+            contest: None,
             rank: 0,
             priority: 0,
             needs,
@@ -493,6 +537,28 @@ mod tests {
         let dispatches = plan(&[worker(1, 8, 0, 0.0)], &jobs);
         let ratio = of(&dispatches, 1) as f64 / of(&dispatches, 2) as f64;
         assert!((9.0..11.0).contains(&ratio), "{ratio}");
+    }
+
+    #[test]
+    fn a_contested_resource_is_shared_whatever_else_the_owners_run() {
+        let gpus = |count| Amounts::of([proto::messages::task::ResourceAmount::new("gpu", count)]);
+        let mut machine = worker(1, 32, 20, 0.0);
+        machine.capacity.resources = gpus(8);
+        let needs = Resources { resources: gpus(1), ..Resources::new(1000, 1 << 20) };
+        let resource = machine.capacity.contested_by(&needs, 32).unwrap();
+        assert!(matches!(resource, Resource::Named(_)));
+        assert_eq!(machine.capacity.contested_by(&Resources::new(1000, 1 << 20), 32), None);
+        let large = Resources::new(1000, 1 << 28);
+        assert_eq!(machine.capacity.contested_by(&large, 32), Some(Resource::Memory));
+        let contest = Some(Contest { resource, load: 0.0, served: 0.0 });
+        let mut jobs = [(1, 1.0), (2, 3.0)].map(|(id, weight)| JobView {
+            needs,
+            contest,
+            ..owned(id, id, weight, None)
+        });
+        jobs[1].owner.load = 1e9;
+        let dispatches = plan(&[machine], &jobs);
+        assert_eq!((of(&dispatches, 1), of(&dispatches, 2)), (2, 6));
     }
 
     #[test]

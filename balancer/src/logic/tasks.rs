@@ -21,8 +21,8 @@ use super::limits::{Limits, Usage};
 use super::locality::Locality;
 use super::makers::Makers;
 use super::moved::{MovedBatch, Recent};
-use super::owners::{Owners, Place, Shares};
-use super::plan::{Resources, WINDOW, planned_us, task_load};
+use super::owners::{Load, Owners, Shares, Standing};
+use super::plan::{Resources, WINDOW, planned_us};
 
 /// The placeholder worker for tasks that no worker is known to hold.
 pub(super) const NO_WORKER: NodeId = NodeId(0);
@@ -230,7 +230,7 @@ impl Tasks {
         let Some(job) = self.jobs.remove(&id) else {
             return Vec::new();
         };
-        self.owners.update(job.owner, job.noted, (None, 0));
+        self.owners.update(job.owner, &job.needs, job.noted, Standing::default());
         self.owners.remove_job(job.owner);
         let mut busy = Vec::new();
         let mut counts = BTreeMap::new();
@@ -285,7 +285,7 @@ impl Tasks {
         dispatching.put(range.start, entry);
         let JobTasks { owner, needs, mean_us, .. } = *dispatching.job;
         let batch_count = dispatching.job.batches_of(range.end - range.start);
-        self.owners.serve(owner, task_load(&needs, mean_us).saturating_mul(batch_count));
+        self.owners.serve(owner, &needs, Load::of(&needs, mean_us, batch_count));
         self.note_waiting(id);
         Some((range, entry))
     }
@@ -635,19 +635,19 @@ impl Tasks {
     }
 
     /// Returns a job's place in its owner's queue, and its part of the owner's load.
-    fn standing(&self, id: JobId, job: &JobTasks) -> (Option<Place>, u64) {
+    fn standing(&self, id: JobId, job: &JobTasks) -> Standing {
         let place = (Reverse((self.rank(id, job), job.priority)), job.index, id);
         let may_be_dispatched = job.waiting.open_count() > 0 && !job.is_held;
-        let load =
-            task_load(&job.needs, job.mean_us).saturating_mul(job.batches_of(job.busy_count));
-        (may_be_dispatched.then_some(place), load)
+        let load = Load::of(&job.needs, job.mean_us, job.batches_of(job.busy_count));
+        Standing { place: may_be_dispatched.then_some(place), load }
     }
 
     /// Updates the queue and the load of a job's owner. Call this after every change to the job.
     pub(super) fn note_waiting(&mut self, id: JobId) {
         let Some(new) = self.jobs.get(&id).map(|job| self.standing(id, job)) else { return };
         if let Some(job) = self.jobs.get_mut(&id) {
-            self.owners.update(job.owner, std::mem::replace(&mut job.noted, new), new);
+            let old = std::mem::replace(&mut job.noted, new);
+            self.owners.update(job.owner, &job.needs, old, new);
         }
     }
 

@@ -726,6 +726,7 @@ mod tests {
         let job = JobView {
             size: Default::default(),
             owner: Default::default(),
+            contest: None,
             rank: 0,
             job: JobId(7),
             priority: 0,

@@ -93,6 +93,20 @@ fn slots_are_shared_among_owners_by_weight() {
 }
 
 #[test]
+fn gpus_are_shared_also_if_one_owner_runs_other_tasks() {
+    let mut site = Site::closed();
+    site.welcome("anna");
+    site.welcome("bob");
+    site.stop("worker-1", rustix::process::Signal::TERM);
+    site.invite("worker-2", "REMUDA_WORKER_SLOTS=12 CUDA_VISIBLE_DEVICES=0,1");
+    site.ok("as bob remuda submit --name other --array 1-8 -- sleep 600");
+    site.await_ok("test $(remuda tasks other --running | wc -l) = 9");
+    site.ok("for name in anna bob; do as $name remuda submit --name $name --resource gpu=1 --array 1-1000 -- sleep 1; done");
+    site.await_ok(&format!("test \"$({RUNNING})\" = $'1\\t9'"));
+    site.await_ok("remuda explain bob | grep -q 'has a free slot, but its gpu is in use'");
+}
+
+#[test]
 fn a_personal_worker_needs_no_invitation_and_runs_only_its_owners_tasks() {
     let mut site = Site::closed();
     site.welcome("anna");

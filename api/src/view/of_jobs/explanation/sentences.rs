@@ -97,6 +97,9 @@ impl Sentences<'_> {
             ),
             Reason::NoWorker => detailed("no worker is available"),
             Reason::TooLarge => self.too_large(it),
+            Reason::SlotsBusy if it.subject.is_some() => {
+                format!("{subject} has a free slot, but its {text}")
+            }
             Reason::SlotsBusy => detailed(&format!("all slots are busy, with {}", tasks(number))),
             Reason::Behind => {
                 format!("{} of jobs with a higher priority come first", tasks(number))
