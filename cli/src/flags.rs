@@ -261,10 +261,14 @@ pub(crate) struct Tasks {
 /// `remuda put`.
 #[derive(Debug, Args)]
 pub(crate) struct Put {
-    /// The file, folder, s3:// or https:// URL; or job:JOB[/TASK[/PATH]] to keep the results of a job and its retries
+    /// The file, folder, s3:// or https:// URL; or job:JOB[/TASK[/PATH]] to keep the results of a job and its retries;
+    /// or name:NAME[/PATH] or file:UUID, which get the name without a transfer
     pub(crate) path: PathBuf,
     /// Name for it in the cluster
     pub(crate) name: Option<String>,
+    /// With name:OLD, remove that name afterwards
+    #[arg(long = "move", requires = "name", conflicts_with_all = ["image", "conda"])]
+    pub(crate) moves: bool,
     /// Store a container image: docker://NAME, an archive, a .sif or a root folder
     #[arg(long)]
     pub(crate) image: bool,

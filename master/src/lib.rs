@@ -14,5 +14,7 @@ mod setup;
 
 pub use crate::error::MasterError;
 pub use crate::service::run;
-pub use crate::setup::{RestoreKind, Restored, init, init_closed, init_local, join, restore};
+pub use crate::setup::{
+    RestoreKind, Restored, init, init_closed, init_local, join, restore, restore_for_reading,
+};
 pub use config::Config;

@@ -22,7 +22,8 @@ use crate::backup_file::Backup;
 use crate::config::Config;
 use crate::error::MasterError;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::people::access::{Access, LocalKeys};
+use crate::logic::replicated::people::access::{Access, LocalKeys, Tokens};
+use crate::logic::replicated::people::secrets::Secrets;
 
 /// How long a new master waits for a reply from one address before it tries the next.
 const DISCOVERY: Duration = Duration::from_secs(2);
@@ -190,6 +191,17 @@ pub fn restore(
     let address = first.address.clone();
     first.bootstrap(cluster, (index, LogTime(backup.log_time_us)), &state)?;
     Ok(Restored { cluster, address })
+}
+
+/// Initializes a data folder for a master that only shows the names and jobs of a backup. It is open to
+/// everybody who reaches its socket, and so has no keys and no secrets.
+pub fn restore_for_reading(config: &Config, backup: &Backup) -> Result<Restored, MasterError> {
+    let mut state = Cluster::restore(&backup.state).map_err(|it| MasterError::Backup(it.0))?;
+    state.access = Access::default();
+    state.tokens = Tokens::default();
+    state.secrets = Secrets::default();
+    let open = Backup { state: Cluster::encode(&state), ..*backup };
+    restore(config, &open, None, RestoreKind::Copy)
 }
 
 /// Initializes an empty data folder for the cluster of the configured masters, and returns the

@@ -162,8 +162,19 @@ impl KeyFile {
     /// # Errors
     /// The error of the failed step.
     pub fn write(&self, path: &Path) -> io::Result<()> {
+        write_private(path, &self.encode()?)
+    }
+
+    /// Returns the bytes of its file.
+    pub fn encode(&self) -> io::Result<Vec<u8>> {
         let text = toml::to_string(self).map_err(io::Error::other)?;
-        write_private(path, format!("{KEY_HEAD}\n{text}").as_bytes())
+        Ok(format!("{KEY_HEAD}\n{text}").into_bytes())
+    }
+
+    /// Reverses [`KeyFile::encode`].
+    pub fn decode(bytes: &[u8]) -> io::Result<KeyFile> {
+        let text = crate::text::decode(bytes).map_err(|why| why.sentence(NODE_FILE));
+        text.and_then(|text| crate::text::parse_toml(&text)).map_err(io::Error::other)
     }
 
     /// Returns the key of a file. If there is no file, creates one with a new key and no addresses.

@@ -126,7 +126,9 @@ class Site(contextlib.ExitStack):
     def serve(self, answer, certificate="certificate.pem"):
         """Starts a server, and returns its URL. `answer` takes a `Request`."""
         handler = type(
-            "Handler", (Request,), dict.fromkeys(("do_GET", "do_HEAD", "do_PUT"), answer)
+            "Handler",
+            (Request,),
+            dict.fromkeys(("do_GET", "do_HEAD", "do_PUT", "do_DELETE"), answer),
         )
         server = self.enter_context(Server(("127.0.0.1", 0), handler))
         if certificate:

@@ -1,5 +1,7 @@
 //! Connects to the cluster that the user selected.
 
+use std::sync::OnceLock;
+
 use client::find::{ClusterAddresses, ClusterLookup};
 use client::internal::Code;
 use client::{Client, ClientError};
@@ -11,8 +13,19 @@ use remuda::flags::ClusterArgs;
 use crate::failure::Failure;
 use crate::output;
 
+/// The cluster that stands for a backup, in `remuda cluster read`.
+static STAND_IN: OnceLock<Cluster> = OnceLock::new();
+
+/// Makes the commands of this process use `cluster`.
+pub fn use_only(cluster: Cluster) {
+    STAND_IN.get_or_init(|| cluster);
+}
+
 /// Connects to the selected cluster.
 pub fn cluster(place: &ClusterArgs) -> remuda::Result<Cluster> {
+    if let Some(cluster) = STAND_IN.get() {
+        return Ok(cluster.clone());
+    }
     node::log::show_notes(|text| output::note(Code::Waiting, text));
     Ok(Cluster::at(find(place)?.addresses)?.with_timeout(TIMEOUT.to_std()))
 }

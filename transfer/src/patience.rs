@@ -30,6 +30,23 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
 
 pub(crate) static HAS_ANSWERED: AtomicBool = AtomicBool::new(false);
 
+static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
+
+/// How often a pause looks at [`IS_INTERRUPTED`].
+const LONGEST_SLEEP: Duration = Duration::from_millis(100);
+
+/// Ends the copying and the waiting of this process with an error.
+pub fn interrupt() {
+    IS_INTERRUPTED.store(true, Ordering::Relaxed);
+}
+
+pub(crate) fn check_interruption() -> Result<()> {
+    if IS_INTERRUPTED.load(Ordering::Relaxed) {
+        fail!("interrupted");
+    }
+    Ok(())
+}
+
 /// The failure of one try.
 pub(crate) enum Setback {
     Passing(Passing),
@@ -114,7 +131,8 @@ pub(crate) fn persist_with<T>(
             meter::say(format!("waiting up to {limit}: {}", passing.text));
         }
         while clock.now() < until {
-            std::thread::sleep(until.since(clock.now()).to_std());
+            check_interruption()?;
+            std::thread::sleep(until.since(clock.now()).min(LONGEST_SLEEP).to_std());
         }
     }
 }

@@ -68,7 +68,8 @@ impl Bucket {
         let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
         let connector = Connector::default();
         let builder = builder.with_bucket_name(&location.bucket).with_retry(retry);
-        let builder = builder.with_http_connector(connector.clone());
+        // Some servers lack the request that deletes many objects, and we delete them one by one.
+        let builder = builder.with_http_connector(connector.clone()).with_disable_bulk_delete(true);
         Ok(Bucket { builder, connector, stores: Default::default(), has_keys })
     }
 
@@ -116,7 +117,9 @@ impl Bucket {
         known.get().map(Ok).unwrap_or_else(|| {
             let builder =
                 region.into_iter().fold(self.builder.clone(), AmazonS3Builder::with_region);
-            builder.build().map(|store| known.get_or_init(|| store))
+            let store = builder.build()?;
+            self.connector.0.credentials.get_or_init(|| store.credentials().clone());
+            Ok(known.get_or_init(|| store))
         })
     }
 

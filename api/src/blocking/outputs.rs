@@ -4,7 +4,7 @@ use std::path::Path;
 
 use client::internal::Code;
 use client::logic::answers::JobSummary;
-use client::{CutStreams, Notes, OutputAt, output_path};
+use client::{CutStreams, Notes, OutputAt, Resolved, output_path};
 use proto::ids::JobId;
 use proto::name::Pointer;
 use proto::segment::{Output, OutputContent};
@@ -20,13 +20,12 @@ use crate::view::Entry;
 
 /// # Keeping outputs
 impl Cluster {
-    /// Stores the outputs of a job's done tasks under a name, so that they outlive the job.
+    /// Stores the outputs of a job's done tasks under a name, so that they outlive the job. Any
+    /// other stored file or folder gets the name without a transfer.
     pub fn keep(&self, outputs: &Source, name: &str, replica_count: u8) -> Result<Stored> {
         check_name(name)?;
         outputs.refuse_attempt()?;
-        let Root::Job(job) = &outputs.root else {
-            return Err(Error::invalid(format!("{outputs} is not the output of a job")));
-        };
+        let Root::Job(job) = &outputs.root else { return self.copy(outputs, name, replica_count) };
         let named = self.job_to_use(job)?;
         let job = named.whole_job()?.summary()?;
         let client = self.client().with_replicas(replica_count).protecting();
@@ -37,6 +36,27 @@ impl Cluster {
         let mut notes = incomplete(&job, cut.note());
         notes.extend(named.owner_note()?);
         Ok(Stored { file: pointer.file.to_uuid(), notes })
+    }
+
+    fn copy(&self, source: &Source, name: &str, replica_count: u8) -> Result<Stored> {
+        let client = self.client().with_replicas(replica_count).protecting();
+        let round = client.sweep_round()?;
+        let (pointer, mode) = match (&source.root, self.resolve(source)?) {
+            (Root::Name(old), _) if source.path.is_empty() => {
+                let named = client.name(old)?;
+                (named.pointer, client.mode_of(&named)?)
+            }
+            (_, Resolved::Folder(folder)) => (client.put_folder(&folder)?, None),
+            (_, Resolved::File { file, length, mode }) => {
+                let length = length.map_or_else(|| client.file_length(file), Ok)?;
+                (Pointer { is_tree: false, file, length }, mode)
+            }
+            (_, Resolved::Link(target)) => return Err(is_link(ErrorKind::Invalid, &target)),
+        };
+        // Its old name may be gone, and garbage collection may have taken some of it.
+        client.keep(&pointer.into())?;
+        client.set_name_as(name, pointer, mode.unwrap_or(0o644), round)?;
+        Ok(Stored { file: pointer.file.to_uuid(), notes: Vec::new() })
     }
 
     /// Finds a job that further work builds on. In a command that is repeated after Ctrl-C, `last`

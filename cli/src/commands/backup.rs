@@ -10,11 +10,13 @@ use remuda::flags::ClusterArgs;
 use terminal::connect::connect;
 use terminal::failure::{Context, Failure};
 use terminal::output::{self, progress};
-use transfer::backup::{self, Address, Progress, SavedState, Tally, Written};
+use transfer::backup::{
+    self, Address, Choice, FileOptions, Progress, Saved, SavedState, Tally, Written,
+};
 
 use crate::flags::BackupPlace;
 
-fn address(place: &BackupPlace) -> Address<'_> {
+pub(super) fn address(place: &BackupPlace) -> Address<'_> {
     Address { folder: &place.folder, key: place.key.as_deref() }
 }
 
@@ -30,41 +32,42 @@ pub(super) fn save(place: &BackupPlace, cluster: &ClusterArgs) -> Result<(), Fai
 /// Runs `remuda cluster backup --files`.
 pub(super) fn save_with_files(
     place: &BackupPlace,
-    verifies: bool,
+    options: FileOptions,
     cluster: &ClusterArgs,
 ) -> Result<(), Failure> {
     let saved = SavedState::open(address(place))?;
     let client = connect(cluster)?;
     let mut stop = None;
     // Until the copying begins, a signal may simply end the process.
-    let begin = || Ok(bar(stop.insert(Stop::on_signals()?).clone()));
-    let result = saved.save_with_files(&client, verifies, begin, &mut |text| {
-        output::note(Code::DataAtRisk, text)
-    });
-    let (written, tally) = result.map_err(|error| match stop.filter(Stop::is_requested) {
-        Some(stop) => Failure::interrupted(&stop),
-        None => error.into(),
-    })?;
+    let begin = || {
+        stop.insert(Stop::on_signals()?).on_request(backup::interrupt);
+        Ok(bar())
+    };
+    let result = saved
+        .save_with_files(&client, options, begin, &mut |text| output::note(Code::DataAtRisk, text));
+    let Saved { written, tally, outcome } =
+        result.map_err(|error| match stop.filter(Stop::is_requested) {
+            Some(stop) => Failure::interrupted(&stop),
+            None => error.into(),
+        })?;
     print_written(place, written)?;
-    output::print(&format!("{} were new\n", described(tally)))
+    output::print(&format!("{} were new\n", described(tally)))?;
+    Ok(outcome?)
 }
 
 /// Runs `remuda cluster refill`.
 pub(super) fn refill(place: &BackupPlace, cluster: &ClusterArgs) -> Result<(), Failure> {
     let (tally, is_whole) =
-        backup::refill(address(place), &connect(cluster)?, bar(Stop::new()), &mut |text| {
+        backup::refill(address(place), &connect(cluster)?, bar(), &mut |text| {
             output::note(Code::DataAtRisk, text)
         })?;
     output::print(&format!("{} are back\n", described(tally)))?;
     Ok(is_whole?)
 }
 
-fn bar(stop: Stop) -> Progress {
+fn bar() -> Progress {
     let bar = progress::Progress::walk();
-    Box::new(move |tally| {
-        bar.show_walk(tally.block_count, tally.byte_count);
-        !stop.is_requested()
-    })
+    Box::new(move |tally| bar.show_walk(tally.block_count, tally.byte_count))
 }
 
 fn print_written(
@@ -83,13 +86,14 @@ fn described(tally: Tally) -> String {
 /// Runs `remuda cluster restore`.
 pub(super) fn restore(
     place: &BackupPlace,
+    choice: Option<&Choice>,
     kind: RestoreKind,
     config: &master::Config,
 ) -> Result<(), Failure> {
     let saved = SavedState::open(address(place))?;
-    let (backup, old) = saved.read()?;
+    let (backup, old) = saved.read(choice)?;
     let Restored { cluster, address } =
-        master::restore(config, &backup, old.clone().map(|old| old.key), kind)
+        master::restore(config, &backup, old.clone().and_then(|old| old.key), kind)
             .context(|| "restore into an empty data folder".into())?;
     let taken = date(Duration::from_secs(backup.taken_s));
     output::note(
@@ -110,7 +114,7 @@ pub(super) fn restore(
             Code::NextStep,
             &format!("the copy is at {address}; choose it with --cluster {selector}"),
         );
-    } else if old.is_none_or(|old| !old.masters.contains(&address)) {
+    } else if old.is_none_or(|old| !old.addresses.contains(&address)) {
         output::note(
             Code::NextStep,
             &format!(

@@ -9,12 +9,13 @@ use proto::ids::ClusterId;
 use proto::status::Role;
 use terminal::failure::Failure;
 use terminal::output;
+use transfer::backup::FileOptions;
 
-use super::{backup, founders, masters, secure};
+use super::{backup, founders, masters, read_backup, secure};
 use crate::flags::Cluster;
 
-/// Runs `remuda cluster`.
-pub(crate) fn run(flags: &Cluster) -> Result<(), Failure> {
+/// Runs `remuda cluster`. `run_command` runs any other command.
+pub(crate) fn run(flags: &Cluster, run_command: read_backup::RunCommand) -> Result<(), Failure> {
     match flags {
         Cluster::Init { config, closed } => match initialize(config.as_deref(), *closed)? {
             InitResult::Now(cluster) => output::print(&format!("{cluster}\n")),
@@ -32,10 +33,14 @@ pub(crate) fn run(flags: &Cluster) -> Result<(), Failure> {
         Cluster::Backup { place, files: false, cluster_args, .. } => {
             backup::save(place, cluster_args)
         }
-        Cluster::Backup { place, verify, cluster_args, .. } => {
-            backup::save_with_files(place, *verify, cluster_args)
+        Cluster::Backup { place, verify, keep, cluster_args, .. } => {
+            let options = FileOptions { verifies: *verify, kept_count: *keep };
+            backup::save_with_files(place, options, cluster_args)
         }
-        Cluster::Restore { place, new_machines, copy, config } => {
+        Cluster::Read { place, choice, command } => {
+            read_backup::run(place, choice.at.as_ref(), command, run_command)
+        }
+        Cluster::Restore { place, choice, new_machines, copy, config } => {
             let kind = if *copy {
                 master::RestoreKind::Copy
             } else if *new_machines {
@@ -43,7 +48,8 @@ pub(crate) fn run(flags: &Cluster) -> Result<(), Failure> {
             } else {
                 master::RestoreKind::NewMasters
             };
-            backup::restore(place, kind, &launch::serve::load(config.as_deref(), &[])?.settings)
+            let config = launch::serve::load(config.as_deref(), &[])?;
+            backup::restore(place, choice.at.as_ref(), kind, &config.settings)
         }
         Cluster::Refill { place, cluster_args } => backup::refill(place, cluster_args),
         Cluster::Setting { setting, value, cluster_args } => {

@@ -38,6 +38,12 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     // confusing.
     let name = flags.name.as_deref().map(|it| it.strip_prefix("name:").unwrap_or(it));
     name.map(proto::name::key).transpose().map_err(|error| Failure::usage(error.to_string()))?;
+    let moved = path.to_str().and_then(|path| path.strip_prefix("name:"));
+    let moved = moved.filter(|old| flags.moves && is_stored(path) && !old.contains('/'));
+    if flags.moves && (moved.is_none() || moved == name) {
+        return Err(Failure::usage("--move gives a whole name another name")
+            .hint("remuda put name:OLD NEW --move"));
+    }
     let mut upload = match (flags.image, flags.conda) {
         (true, _) => Upload::image(path),
         (_, true) => Upload::conda(path),
@@ -51,10 +57,11 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     let (file, notes) = if upload.is_import()? {
         let file = cluster(&flags.cluster_args)?.import(&upload, &mut RemoteBar::default())?;
         (file.expect("it is an import"), Vec::new())
-    } else if path.as_os_str().as_encoded_bytes().starts_with(b"job:") && !path.exists() {
+    } else if is_stored(path) {
         let outputs = Source::parse(path)?;
         let name = name.ok_or_else(|| {
-            Failure::usage("results need a name to be kept").hint("remuda put job:JOB NAME")
+            Failure::usage("it is stored already, and needs a name to be kept")
+                .hint("remuda put SOURCE NAME")
         })?;
         cluster(&flags.cluster_args)?
             .keep(&outputs, name, replicas)
@@ -70,6 +77,9 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     };
     output::print(&format!("{}\n", Source::file(file)))?;
     output::notes(Code::Upload, notes);
+    if let Some(old) = moved {
+        cluster(&flags.cluster_args)?.remove_name(old)?;
+    }
     if name.is_none() {
         output::note(
             Code::UnnamedUpload,
@@ -78,6 +88,13 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
         );
     }
     Ok(())
+}
+
+/// Returns true for the address of something in the cluster. A local file with such a name wins.
+fn is_stored(path: &Path) -> bool {
+    let text = path.as_os_str().as_encoded_bytes();
+    ["job:", "name:", "file:"].iter().any(|root| text.starts_with(root.as_bytes()))
+        && !path.exists()
 }
 
 /// Runs `remuda get`.

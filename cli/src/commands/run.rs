@@ -6,8 +6,9 @@ use terminal::failure::Failure;
 
 use super::{
     access, accounting, change, check, checkpoint, cluster, completion, config, dashboard, debug,
-    df, doctor, drain, events, explain, files, follow, health, invitations, jobs, kv, lock, logs,
-    mount, names, nodes, probe, progress, register, report, retry, ring_change, submit, tasks, top,
+    df, doctor, drain, events, explain, files, follow, forget, health, invitations, jobs, kv, lock,
+    logs, mount, names, nodes, probe, progress, register, report, retry, ring_change, submit,
+    tasks, top,
 };
 use crate::flags::{AccessCommand, Command, Flags, NodesCommand, Token, VERSION};
 
@@ -47,7 +48,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Release(flags) => change::release(&flags),
         Command::Priority(flags) => change::priority(&flags),
         Command::Retry(flags) => retry::run(&flags),
-        Command::Forget(flags) => change::forget(&flags),
+        Command::Forget(flags) => forget::run(&flags),
         Command::Put(flags) => files::put(&flags),
         Command::Get(flags) => files::get(&flags),
         Command::Results(flags) => files::results(&flags),
@@ -95,7 +96,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Secret(flags) => super::secret::run(&flags),
         Command::Token(Token::New(flags)) => access::new_token(&flags),
         Command::Revoke(flags) => access::revoke(&flags),
-        Command::Cluster(flags) => cluster::run(&flags),
+        Command::Cluster(flags) => cluster::run(&flags, run),
         Command::Config(flags) => config::run(&flags),
         Command::Schema => terminal::output::print(&format!("{:#}\n", remuda::flows::schema())),
         Command::Completion(flags) => completion::print(flags.shell),

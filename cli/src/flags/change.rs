@@ -30,11 +30,21 @@ pub(crate) struct ChangeJob {
 )]
 pub(crate) struct Forget {
     /// Job: UUID or unique UUID prefix, name, or `last`
-    #[arg(required_unless_present_any = ["all", "file"])]
+    #[arg(required_unless_present_any = ["all", "file", "older_than", "keep"])]
     pub(crate) job: Option<String>,
     /// Forget all your jobs that have ended, also the named ones, with their results
     #[arg(long, conflicts_with = "job")]
     pub(crate) all: bool,
+    /// Forget your jobs that ended longer ago than this, such as 30d; with JOB, only those of that name
+    #[arg(long, value_name = "DURATION", value_parser = node::units::duration, conflicts_with = "file")]
+    pub(crate) older_than: Option<proto::time::Duration>,
+    /// Forget your jobs that are older than the newest COUNT done ones of their name; with JOB, only
+    /// those of that name
+    #[arg(long, value_name = "COUNT", value_parser = number(1..=u32::MAX, ""), conflicts_with = "file")]
+    pub(crate) keep: Option<u32>,
+    /// With --all, --older-than or --keep: only list the jobs
+    #[arg(long, conflicts_with = "file")]
+    pub(crate) dry_run: bool,
     /// Forget all runs of this flow
     #[arg(long, value_name = "FILE", conflicts_with_all = ["job", "all"])]
     pub(crate) file: Option<PathBuf>,

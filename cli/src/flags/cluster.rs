@@ -1,10 +1,12 @@
 //! The subcommands of `remuda cluster`, and the flags of `remuda check`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use remuda::flags::{ClusterArgs, OutputArgs};
 use terminal::quantity::number;
+use transfer::backup::Choice;
 
 /// `remuda cluster`.
 #[derive(Debug, Subcommand)]
@@ -71,6 +73,9 @@ pub(crate) enum Cluster {
         /// Read the blocks that the backup already has, and replace the damaged ones
         #[arg(long, requires = "files")]
         verify: bool,
+        /// Keep this many whole backups; the place remembers the number [default: 1]
+        #[arg(long, value_name = "COUNT", requires = "files", value_parser = number(1..=10_000u32, ""))]
+        keep: Option<u32>,
         #[command(flatten)]
         cluster_args: ClusterArgs,
     },
@@ -81,6 +86,8 @@ pub(crate) enum Cluster {
     Restore {
         #[command(flatten)]
         place: BackupPlace,
+        #[command(flatten)]
+        choice: BackupChoice,
         /// Forget the storage nodes, balancers and workers, because they are lost too
         #[arg(long)]
         new_machines: bool,
@@ -91,6 +98,18 @@ pub(crate) enum Cluster {
         /// Configuration file of the new master
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
+    },
+    /// List the backups of a place, or read names and jobs from one; needs no cluster
+    ///
+    /// Example: remuda cluster read /backups --at 2030-12-31 get name:thesis old-thesis
+    Read {
+        #[command(flatten)]
+        place: BackupPlace,
+        #[command(flatten)]
+        choice: BackupChoice,
+        /// One of ls, cat, get, results, jobs, status, tasks and logs, with its arguments
+        #[arg(trailing_var_arg = true)]
+        command: Vec<OsString>,
     },
     /// Store the blocks that the cluster misses again, from a backup with files
     Refill {
@@ -115,11 +134,20 @@ pub(crate) enum Cluster {
 /// The place of a backup.
 #[derive(Debug, Args)]
 pub(crate) struct BackupPlace {
-    /// Folder or s3://BUCKET/PREFIX of the backup; a new backup replaces an earlier one
+    /// Folder or s3://BUCKET/PREFIX of the backup
     pub(crate) folder: PathBuf,
     /// File with the key that encrypts a backup in S3
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
+}
+
+/// One of the backups of a place.
+#[derive(Debug, Args)]
+pub(crate) struct BackupChoice {
+    /// A backup's number, or a day or minute in UTC for the newest whole one until then [default: the
+    /// newest whole one]
+    #[arg(long, value_name = "BACKUP")]
+    pub(crate) at: Option<Choice>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

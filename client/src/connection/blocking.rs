@@ -17,6 +17,7 @@ use crate::connection::completion::{Pending, completion};
 use crate::connection::direct::DirectConnections;
 use crate::connection::service::{Caller, Command, Contact, ServiceHandle, Sink, StreamItem};
 use crate::error::ClientError;
+use crate::files::block_source::{BlockSource, OtherBlocks};
 use crate::files::known_files::{KnownFiles, ReadFiles};
 use crate::files::modes::Modes;
 use crate::files::protection::{LiveStamp, Protection};
@@ -70,6 +71,8 @@ pub struct Client {
     pub(crate) rehearsal: Option<Rehearsal>,
     known_files: Option<KnownFiles>,
     read_files: Option<ReadFiles>,
+    /// Set in a client that reads from no storage node.
+    other_blocks: Option<OtherBlocks>,
     /// Set in a client that [protects](Client::protecting) all that it stores.
     protection: Option<Arc<Protection>>,
 }
@@ -110,6 +113,12 @@ impl Client {
         let mut client = self.with_replicas(0);
         client.read_files = Some(files.clone());
         client
+    }
+
+    /// Makes all reads of files go to `source`, and none to storage nodes.
+    #[doc(hidden)]
+    pub fn read_blocks_from(&mut self, source: Arc<dyn BlockSource>) {
+        self.other_blocks = Some(OtherBlocks(source));
     }
 
     /// The name of [`Client::set_timeout`] in release 0.1.0.
@@ -154,6 +163,7 @@ impl Client {
             rehearsal: None,
             known_files: None,
             read_files: None,
+            other_blocks: None,
             protection: None,
         })
     }
@@ -163,7 +173,7 @@ impl Client {
         let contact = Arc::clone(&self.contact);
         let credentials = self.credentials.clone();
         let client = Client::start(contact, credentials, node::machine::id(""))?;
-        Ok(Client { timeout: self.timeout, ..client })
+        Ok(Client { timeout: self.timeout, other_blocks: self.other_blocks.clone(), ..client })
     }
 
     /// Returns a new set of connections to single nodes, with this client's key.
@@ -204,6 +214,7 @@ impl Client {
             rehearsal: self.rehearsal.clone(),
             known_files: self.known_files.clone(),
             read_files: self.read_files.clone(),
+            other_blocks: self.other_blocks.clone(),
             protection: self.protection.clone(),
             terms: PutTerms { replica_count, ..self.terms },
             ..*self
@@ -599,6 +610,9 @@ impl Client {
         if let Some(bytes) = self.rehearsal.as_ref().and_then(|it| it.read(file, &range)) {
             reply.complete(Ok(bytes));
             return pending;
+        } else if let Some(blocks) = &self.other_blocks {
+            reply.complete(blocks.range(file, &range, limit));
+            return pending;
         }
         let sink = Sink::Memory { range: range.clone(), limit, content: Vec::new(), reply };
         let _ = self.service.tell(Command::GetFile { file, range, length: None, sink });
@@ -633,6 +647,10 @@ impl Client {
         length: Option<u64>,
     ) -> PendingResult<Vec<u8>> {
         let (reply, pending) = completion();
+        if let Some(blocks) = &self.other_blocks {
+            reply.complete(blocks.block(block).map_err(ClientError::from));
+            return pending;
+        }
         let range = 0..u64::MAX;
         let limit = MEMORY_LIMIT;
         let sink = Sink::Memory { range, limit, content: Vec::new(), reply };
@@ -656,9 +674,14 @@ impl Client {
 
     /// Streams a range of a file in pieces, in any order. A slow reader slows the transfer down.
     pub fn stream(&self, file: FileId, range: Range<u64>) -> Pieces<'_> {
-        let (sender, items) = channel();
-        let sink = Sink::Stream(sender);
-        let _ = self.service.tell(Command::GetFile { file, range, length: None, sink });
+        let items = if let Some(blocks) = &self.other_blocks {
+            blocks.stream(file, range)
+        } else {
+            let (sender, items) = channel();
+            let sink = Sink::Stream(sender);
+            let _ = self.service.tell(Command::GetFile { file, range, length: None, sink });
+            items
+        };
         Pieces { client: self, items, under_way: None, length: None, has_ended: false }
     }
 }

@@ -1,5 +1,6 @@
 //! Stores and fetches files, folders and their names.
 
+pub(crate) mod block_source;
 pub(crate) mod file_watch;
 pub(crate) mod known_files;
 pub(crate) mod local;

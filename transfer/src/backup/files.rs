@@ -11,6 +11,7 @@ use proto::keepers::Keepers;
 use remuda::remote::error::{Error, Result};
 
 use super::archive::{Archive, Entry};
+use crate::patience::check_interruption;
 
 /// The limits of the blocks in flight.
 const WINDOW_BLOCKS: usize = 1_024;
@@ -41,17 +42,26 @@ impl Tally {
 
 type Writers<'s> = VecDeque<ScopedJoinHandle<'s, Result<()>>>;
 
-impl<'a> Archive<'a> {
-    /// Copies the blocks that names and jobs need and that the archive lacks. Fails as soon as `progress`
-    /// returns false.
+impl Archive {
+    /// Marks the blocks that names and jobs need, and copies none.
+    pub(super) fn keep_what_is_there(&mut self, client: &Client, keepers: &Keepers) -> Result<()> {
+        let mut keep = |blocks: &[(SourceBlock, Replicas)]| {
+            blocks.iter().for_each(|(source, _)| _ = self.keep(source.block, 0));
+            check_interruption()
+        };
+        client.check_keepers(keepers, Depth::Count, &mut keep).map(drop)
+    }
+
+    /// Copies the blocks that names and jobs need and that the archive lacks.
     pub(super) fn save(
         &mut self,
         client: &Client,
         keepers: &Keepers,
-        progress: &mut dyn FnMut(Tally) -> bool,
+        progress: &mut dyn FnMut(Tally),
     ) -> Result<Copied> {
         let mut report = |tally| {
-            if progress(tally) { Ok(()) } else { Err(Error::Failed("interrupted".into())) }
+            progress(tally);
+            check_interruption()
         };
         std::thread::scope(|scope| {
             let mut tally = Tally::default();
@@ -61,7 +71,7 @@ impl<'a> Archive<'a> {
                 let mut new = Vec::new();
                 for &(source, replicas) in blocks {
                     // The archive may have the last copy of a lost block, so that is kept too.
-                    let is_saved = self.keep(source.block);
+                    let is_saved = self.keep(source.block, replicas.wanted);
                     if !is_saved && replicas.found > 0 {
                         new.push((source, replicas));
                     }
@@ -87,13 +97,13 @@ impl<'a> Archive<'a> {
         scope: &'s Scope<'s, '_>,
         writers: &mut Writers<'s>,
         most: usize,
-    ) -> Result<()>
-    where
-        'a: 's,
-    {
-        let place = self.place;
-        if let Some((name, bytes)) = self.close_pack()? {
-            writers.push_back(scope.spawn(move || place.put(&name, bytes)));
+    ) -> Result<()> {
+        if let Some(pack) = self.close_pack()? {
+            let files = [self.draft()?, pack];
+            let place = self.place.clone();
+            writers.push_back(scope.spawn(move || {
+                files.into_iter().try_for_each(|(name, bytes)| place.put(&name, bytes))
+            }));
         }
         let mut oldest = writers.drain(..writers.len().saturating_sub(most));
         oldest.try_for_each(|writer| {
@@ -195,7 +205,9 @@ fn fetch(
             ));
         }
         let Some((source, replicas, pending)) = window.pop_front() else { return Ok(()) };
-        let content = pending.wait()??;
+        let content = pending.wait()?.map_err(|error| {
+            Error::from(error).hint("if a block is missing or damaged, see: remuda check --verify")
+        })?;
         window_bytes -= source.length;
         let length = content.len() as u32;
         let replica_count = replicas.wanted;

@@ -1,22 +1,58 @@
 //! Makes a backup, and brings its files back.
 
+use std::collections::BTreeSet;
+
 use client::Client;
-use client::logic::check::{Harm, examples};
+use client::logic::check::{Checkup, Harm, Harmed, examples};
 use master::backup_file::Backup;
 use node::clock::time_of_day;
 use proto::ids::LogIndex;
-use remuda::admin::backup::{await_turn, fetch_state, has_holds, with_hold};
+use proto::keepers::Keepers;
+use remuda::admin::backup::{LastBackup, await_turn, fetch_state, has_holds, with_hold};
 use remuda::remote::error::{Error, Result};
 
 use super::archive::Archive;
+use super::dated::{Catalogue, Content};
 use super::files::{Copied, Tally};
-use super::place::Place;
-use super::state::{Address, SavedState, Written};
+use super::place::{Address, Place};
+use super::pruning::HasTurn;
+use super::state::{SavedState, Written, new_files, state_in};
+use super::vault::Files;
+use crate::patience::check_interruption;
 
 const UNCHANGED: &str = "the backup is not complete; an earlier one in this place stays as it was";
 
-/// Hears how far the copying of blocks is, and returns false to end it. It is dropped after the last.
-pub type Progress = Box<dyn FnMut(Tally) -> bool>;
+/// Hears how far the copying of blocks is. It is dropped after the last.
+pub type Progress = Box<dyn FnMut(Tally)>;
+
+#[derive(Clone, Copy, Debug)]
+pub struct FileOptions {
+    /// True to read the blocks that are there already.
+    pub verifies: bool,
+    /// A new rule for how many whole backups stay.
+    pub kept_count: Option<u32>,
+}
+
+/// A backup with files.
+#[derive(Debug)]
+pub struct Saved {
+    pub written: Written,
+    /// The blocks that were new.
+    pub tally: Tally,
+    /// An error if the cluster misses data, even if the backup has it.
+    pub outcome: Result<()>,
+}
+
+/// A backup whose blocks are durable, and whose state is not yet.
+struct Prepared {
+    backup: Backup,
+    copied: Copied,
+    /// The names and jobs with blocks that neither the cluster nor the archive has.
+    incomplete: Vec<Harmed>,
+    /// The files of the newest whole backup so far.
+    old: Files,
+    catalogue: Catalogue,
+}
 
 fn fetch(client: &Client) -> Result<Backup> {
     let taken_s = time_of_day().as_millis() / 1_000;
@@ -36,63 +72,178 @@ impl SavedState<'_> {
         // A hold pauses garbage collection. Masters before format 4 have none.
         let backup =
             if has_holds(client)? { with_hold(client, || fetch(client)) } else { fetch(client) }?;
-        self.refuse_other(&backup)?;
-        self.replace(client, &backup, note)
+        let old = self.place.read_newest()?;
+        self.refuse_other(&old, &backup)?;
+        let (files, written) = new_files(client, &backup, note)?;
+        self.place.replace_newest(&files)?;
+        self.announce(client, &self.record(&backup, false), &old, note);
+        Ok(written)
     }
 
-    /// Saves the state and the files. `begin` is called once the backup has its turn. Also returns
-    /// the blocks that were new.
+    /// Saves the state and the files. `begin` is called once the backup has its turn.
     pub fn save_with_files(
         &self,
         client: &Client,
-        verifies: bool,
+        options: FileOptions,
         begin: impl FnOnce() -> Result<Progress>,
         note: &mut dyn FnMut(&str),
-    ) -> Result<(Written, Tally)> {
+    ) -> Result<Saved> {
         if !has_holds(client)? {
             let text = "a backup with files needs data format 4".into();
             return Err(Error::Failed(text).hint("upgrade all masters"));
         }
         let lock = await_turn(client, note)?;
-        let mut archive = Archive::open(self.place(), verifies)?;
-        note_damaged(&archive, note);
+        let has_turn = || lock.token().is_some() && check_interruption().is_ok();
+        let mut archive = Archive::open(&self.place, options.verifies)?;
         let progress = begin()?;
-        let copied = with_hold(client, || {
-            let backup = fetch(client)?;
-            self.refuse_other(&backup)?;
-            copy_files(client, &backup, &mut archive, progress).map(|copied| (backup, copied))
-        });
-        let (backup, Copied { tally, checkup }) = copied.inspect_err(|_| note(UNCHANGED))?;
-        let written = self.replace(client, &backup, note)?;
-        let given_up =
-            examples(checkup.harmed.iter().filter(|harmed| harmed.harm == Harm::GivenUp));
+        let prepared =
+            with_hold(client, || self.prepare(client, &mut archive, progress, &has_turn));
+        let saved = match prepared {
+            Ok(prepared) => self.finish(client, prepared, options, &mut archive, &has_turn, note),
+            Err(error) => {
+                note(UNCHANGED);
+                Err(error)
+            }
+        };
+        note_damaged(&archive, note);
+        saved
+    }
+
+    fn prepare(
+        &self,
+        client: &Client,
+        archive: &mut Archive,
+        mut progress: Progress,
+        has_turn: HasTurn<'_>,
+    ) -> Result<Prepared> {
+        let backup = fetch(client)?;
+        let old = self.place.read_newest()?;
+        self.refuse_other(&old, &backup)?;
+        let catalogue = Catalogue::read(&self.place, state_in(&old).as_ref())?;
+        // The only backup so far may be a partial one, which is not the place's `state`.
+        if let Some(first) = catalogue.backups.last().filter(|_| old.is_empty())
+            && let Some(content) = first.read(&self.place)?
+        {
+            self.refuse_other(&content.files, &backup)?;
+        }
+        let keepers = backup.keepers().map_err(Error::Failed)?;
+        if archive.packs.iter().any(|pack| pack.is_left_over) {
+            archive.keep_what_is_there(client, &keepers)?;
+            // Keys that may not delete still make backups.
+            _ = archive.drop_left_over(has_turn);
+        }
+        let copied = archive.save(client, &keepers, &mut progress)?;
+        let missed = copied.checkup.harmed.iter().filter(|harmed| harmed.harm != Harm::Lacking);
+        let missed = Keepers { keepers: missed.map(|it| it.keeper.clone()).collect(), ..keepers };
+        let incomplete = lacking_in(archive, &missed, &copied.checkup)?;
+        archive.complete()?;
+        Ok(Prepared { backup, copied, incomplete, old, catalogue })
+    }
+
+    /// Writes the state, and deletes what the new backup displaces.
+    fn finish(
+        &self,
+        client: &Client,
+        prepared: Prepared,
+        options: FileOptions,
+        archive: &mut Archive,
+        has_turn: HasTurn<'_>,
+        note: &mut dyn FnMut(&str),
+    ) -> Result<Saved> {
+        let Prepared { backup, copied: Copied { tally, checkup }, incomplete, old, mut catalogue } =
+            prepared;
+        let is_whole = !incomplete.iter().any(Harmed::is_missing);
+        let (files, written) = new_files(client, &backup, note)?;
+        if let Some(count) = options.kept_count {
+            catalogue.set_kept_count(count)?;
+        }
+        let keeps_older = !is_whole || catalogue.kept_count() > 1;
+        if keeps_older {
+            // Nobody has recorded which blocks it needs, so it keeps all that are there.
+            let all = || archive.packs.iter().flat_map(|pack| &pack.entries).map(|it| it.block);
+            catalogue.store_newest(|| Content { files: old.clone(), blocks: all().collect() })?;
+        }
+        catalogue.add(&backup, is_whole);
+        if keeps_older {
+            let needed = || archive.needed_blocks().map(|(block, _)| block).collect();
+            catalogue.store_newest(|| Content { files: files.clone(), blocks: needed() })?;
+        }
+        if is_whole {
+            self.place.replace_newest(&files)?;
+            self.announce(client, &self.record(&backup, true), &old, note);
+        } else if let Some(partial) = catalogue.backups.last() {
+            note(&format!(
+                "{partial} lacks data of {}. It has all else, for --at {}. The last whole backup stays as it was",
+                examples(incomplete.iter()),
+                partial.number
+            ));
+        }
+        let given_up = examples(incomplete.iter().filter(|harmed| harmed.harm == Harm::GivenUp));
         if !given_up.is_empty() {
-            note(&format!("the backup may lack data that was given up: {given_up}"));
+            note(&format!("the backup lacks data that was given up: {given_up}"));
         }
-        // A damaged pack may have the last copies of lost files, and behind a lost tree, any pack may.
-        let knows_needed_packs = (given_up.is_empty() || archive.damaged.is_empty())
-            && checkup.harmed.iter().all(|harmed| !harmed.hides_more);
-        if let Err(error) = archive.prune(|| knows_needed_packs && lock.token().is_some()) {
-            note(&format!("the backup is whole, but blocks of earlier ones stay: {error}"));
+        if let Err(error) = clean_up(&mut catalogue, archive, &incomplete, has_turn, note) {
+            note(&format!("the backup is saved, but blocks of earlier ones stay: {error}"));
         }
-        Ok((written, tally))
+        Ok(Saved { written, tally, outcome: refuse_missing(&checkup, "the cluster misses") })
+    }
+
+    fn record(&self, backup: &Backup, has_files: bool) -> LastBackup {
+        let place = match &self.place {
+            Place::Folder(folder) => std::path::absolute(folder).unwrap_or_else(|_| folder.clone()),
+            Place::S3(_) => self.name.to_owned(),
+        };
+        LastBackup { taken_s: backup.taken_s, has_files, place: place.display().to_string() }
+    }
+
+    /// Tells the cluster of a whole backup, for `health` and the metrics.
+    fn announce(&self, client: &Client, new: &LastBackup, old: &Files, note: &mut dyn FnMut(&str)) {
+        let earlier = LastBackup::read(client).unwrap_or_default();
+        if old.is_empty() && earlier.iter().any(|earlier| earlier.place == new.place) {
+            note(&format!(
+                "the last backup in {} was gone, so this is a new one: is its disk mounted?",
+                self.name.display()
+            ));
+        }
+        if let Err(error) = new.write(client) {
+            note(&format!("the backup is saved, but `remuda health` will not know it: {error}"));
+        }
     }
 }
 
-fn copy_files(
-    client: &Client,
-    backup: &Backup,
-    archive: &mut Archive<'_>,
-    mut progress: Progress,
-) -> Result<Copied> {
-    let keepers = backup.keepers().map_err(Error::Failed)?;
-    let copied = archive.save(client, &keepers, &mut progress);
-    let copied = copied.map_err(|error| {
-        error.hint("if a block is missing or damaged, see: remuda check --verify")
-    })?;
-    refuse_missing(&copied, "the cluster misses")?;
-    archive.complete()?;
-    Ok(copied)
+/// Returns the findings of the cluster on those keepers whose data the archive cannot complete.
+fn lacking_in(archive: &mut Archive, missed: &Keepers, found: &Checkup) -> Result<Vec<Harmed>> {
+    let lacking = archive.keep_all(missed)?.harmed;
+    let lacking = BTreeSet::from_iter(lacking.iter().map(|harmed| harmed.keeper.to_string()));
+    let incomplete = found.harmed.iter().filter(|it| lacking.contains(&it.keeper.to_string()));
+    Ok(incomplete.cloned().collect())
+}
+
+fn clean_up(
+    catalogue: &mut Catalogue,
+    archive: &mut Archive,
+    incomplete: &[Harmed],
+    has_turn: HasTurn<'_>,
+    note: &mut dyn FnMut(&str),
+) -> Result<()> {
+    if has_turn() {
+        catalogue.trim()?;
+    }
+    // Behind a lost folder, any pack may have the last copies of its files.
+    if incomplete.iter().any(|harmed| harmed.hides_more) || !has_turn() {
+        return Ok(());
+    }
+    let mut lacks_blocks = !incomplete.is_empty();
+    for older in catalogue.backups.iter().rev().skip(1) {
+        let Some(Content { blocks, .. }) = older.read(&archive.place)? else {
+            return Err(Error::Failed(format!("{older} is damaged")));
+        };
+        if let count @ 1.. = blocks.into_iter().filter(|block| !archive.keep(*block, 0)).count() {
+            note(&format!("{older} may need {count} blocks whose packs are damaged or gone"));
+            lacks_blocks = true;
+        }
+    }
+    archive.prune(lacks_blocks, has_turn)
 }
 
 /// Stores the blocks again that the cluster misses. Returns those that are back, and an error if some
@@ -103,17 +254,14 @@ pub fn refill(
     mut progress: Progress,
     note: &mut dyn FnMut(&str),
 ) -> Result<(Tally, Result<()>)> {
-    let vault = address.vault()?;
-    // A refill needs no state, but an unreadable one shows a wrong key.
-    if let Some(vault) = &vault
-        && let Err(error) = vault.read()
-    {
+    let place = Place::open(address)?;
+    // A refill needs no state, so a damaged one must not stop it.
+    if let Err(error) = place.check_key() {
         note(&error.to_string());
     }
-    let mut archive =
-        Archive::open(vault.as_ref().map_or(Place::Folder(address.folder), Place::S3), false)?;
+    let mut archive = Archive::open(&place, false)?;
     let (keepers, may_report) = client.keepers()?;
-    if archive.is_empty() {
+    if archive.packs.is_empty() {
         return Err(Error::Invalid(format!("{} holds no files", address.folder.display()))
             .hint("only `remuda cluster backup --files` saves them"));
     } else if keepers.storage.is_empty() {
@@ -121,22 +269,22 @@ pub fn refill(
             Error::Failed("the cluster has no storage node".into()).hint("start them first")
         );
     }
-    let copied = archive.refill(client, &keepers, &mut move |so_far| _ = progress(so_far))?;
+    let copied = archive.refill(client, &keepers, &mut progress)?;
     if may_report {
         client.report_checkup(&keepers, &copied.checkup)?;
     }
     note_damaged(&archive, note);
-    Ok((copied.tally, refuse_missing(&copied, "this backup lacks")))
+    Ok((copied.tally, refuse_missing(&copied.checkup, "this backup lacks")))
 }
 
-fn refuse_missing(copied: &Copied, who: &str) -> Result<()> {
-    match examples(copied.checkup.missing()) {
+fn refuse_missing(checkup: &Checkup, who: &str) -> Result<()> {
+    match examples(checkup.missing()) {
         names if names.is_empty() => Ok(()),
         names => Err(Error::Failed(format!("{who} data of {names}")).hint("see: remuda check")),
     }
 }
 
-fn note_damaged(archive: &Archive<'_>, note: &mut dyn FnMut(&str)) {
+fn note_damaged(archive: &Archive, note: &mut dyn FnMut(&str)) {
     for name in &archive.damaged {
         note(&format!("blocks/{name} in the backup is damaged"));
     }

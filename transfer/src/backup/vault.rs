@@ -1,6 +1,6 @@
 //! Keeps a backup in S3, encrypted with ChaCha20-Poly1305. The keys of S3 come from the variables.
 //!
-//! The state is one object: [`MAGIC`], a salt, and its files. A pack or an index has [`PACK_MAGIC`], a
+//! The state is one object: [`MAGIC`], a salt, and its files. An object below `blocks/` has [`PACK_MAGIC`], a
 //! salt, a random nonce, and its bytes, which are bound to its name.
 
 use std::collections::BTreeMap;
@@ -75,7 +75,7 @@ impl Vault {
 
     /// Returns no files if there is no backup.
     pub(super) fn read(&self) -> Result<Files> {
-        let Some(bytes) = self.fetch().map_err(|error| error.at(&self.location))? else {
+        let Some(bytes) = self.fetch(&self.location)? else {
             return Ok(Files::new());
         };
         let Some(files) = self.decrypt_state(&bytes) else {
@@ -92,9 +92,11 @@ impl Vault {
         postcard::from_bytes(plain).ok()
     }
 
-    fn fetch(&self) -> Result<Option<Vec<u8>>> {
-        let found = self.bucket.list(&self.location, 0)?.objects.pop();
-        found.map(|object| self.download(&object)).transpose()
+    /// Unlike a search for one object, a listing tells refused keys from an absent object.
+    fn fetch(&self, location: &S3Location) -> Result<Option<Vec<u8>>> {
+        let found = self.bucket.list(location, 0).map(|mut listing| listing.objects.pop());
+        let bytes = found.and_then(|found| found.map(|object| self.download(&object)).transpose());
+        bytes.map_err(|error| error.at(location))
     }
 
     fn download(&self, object: &Object) -> Result<Vec<u8>> {
@@ -136,12 +138,8 @@ impl Vault {
 
     /// Returns `None` if the object is gone, is damaged or has another key.
     pub(super) fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        let location = self.blocks.join(name);
-        let located = |error: Error| error.at(&location);
-        let Some(object) = self.bucket.find(&location.key).map_err(located)? else {
-            return Ok(None);
-        };
-        Ok(self.decrypt_pack(name, &self.download(&object).map_err(located)?))
+        let sealed = self.fetch(&self.blocks.join(name))?;
+        Ok(sealed.and_then(|sealed| self.decrypt_pack(name, &sealed)))
     }
 
     fn decrypt_pack(&self, name: &str, sealed: &[u8]) -> Option<Vec<u8>> {

@@ -11,10 +11,11 @@ use hyper::Request;
 use hyper::body::Bytes;
 use md5::{Digest, Md5};
 use object_store::ClientOptions;
+use object_store::aws::{AwsAuthorizer, AwsCredential, AwsCredentialProvider};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
-use remuda::remote::error::fail;
+use remuda::remote::error::{Error, fail};
 use remuda::remote::order::{CHANGED, Object, quoted};
 
 use crate::http::{self, ERROR_BYTES, Response, field};
@@ -53,6 +54,7 @@ pub(super) struct Findings {
     /// A remark on the first object that has come with an encoding.
     pub(super) note: OnceLock<String>,
     pub(super) may_not_list: AtomicBool,
+    pub(super) credentials: OnceLock<AwsCredentialProvider>,
     /// True for a bucket with Object Lock.
     needs_checksums: AtomicBool,
 }
@@ -68,7 +70,12 @@ impl HttpService for Connector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (parts, body) = request.into_parts();
         let request = Request::from_parts(parts, body.collect().await?.to_bytes());
-        self.0.exchange(request).map_err(|setback| match setback {
+        let provider = self.0.credentials.get().filter(|_| request.method() == "PUT");
+        let credential = match provider {
+            Some(provider) => provider.get_credential().await.ok(),
+            None => None,
+        };
+        self.0.exchange(request, credential.as_deref()).map_err(|setback| match setback {
             Setback::Passing(it) => HttpError::new(HttpErrorKind::Unknown, it),
             Setback::Lasting(it) => {
                 HttpError::new_boxed(HttpErrorKind::Unknown, it.to_string().into())
@@ -77,13 +84,37 @@ impl HttpService for Connector {
     }
 }
 
+/// Adds the checksum that Object Lock needs. Amazon refuses it unless it is signed. The library's own
+/// checksums would have to be declared when an upload begins, before any server has asked for one.
+fn add_checksum(
+    request: &mut Request<Bytes>,
+    credential: Option<&AwsCredential>,
+) -> Result<(), Setback> {
+    let sum = base64::prelude::BASE64_STANDARD.encode(Md5::digest(request.body()));
+    request.headers_mut().insert("content-md5", sum.parse().expect("Base64 is ASCII"));
+    // It begins with `AWS4-HMAC-SHA256 Credential=ID/DATE/REGION/s3/aws4_request,`.
+    let signature = request.headers_mut().remove("authorization");
+    let scope = signature.as_ref().and_then(|signature| signature.to_str().ok()?.split(',').next());
+    let region = scope.and_then(|scope| scope.rsplit('/').nth(2));
+    if let Some((credential, region)) = credential.zip(region) {
+        let mut signed = request.clone().map(Into::into);
+        let authorizer = AwsAuthorizer::new(credential, "s3", region);
+        authorizer.try_authorize(&mut signed, None).map_err(|error| Error::caused_by(&error))?;
+        *request.headers_mut() = signed.into_parts().0.headers;
+    }
+    Ok(())
+}
+
 impl Findings {
-    fn exchange(&self, mut request: Request<Bytes>) -> Result<HttpResponse, Setback> {
+    fn exchange(
+        &self,
+        mut request: Request<Bytes>,
+        credential: Option<&AwsCredential>,
+    ) -> Result<HttpResponse, Setback> {
         let is_put = request.method() == "PUT";
         let has_checksum = self.needs_checksums.load(Ordering::Relaxed);
         if is_put && has_checksum {
-            let sum = base64::prelude::BASE64_STANDARD.encode(Md5::digest(request.body()));
-            request.headers_mut().insert("content-md5", sum.parse().expect("Base64 is ASCII"));
+            add_checksum(&mut request, credential)?;
         }
         let mut response = http::send(request.clone())?;
         let is_success = response.0.status().is_success();
@@ -96,7 +127,7 @@ impl Findings {
         let code = field(&text, "Code");
         if is_put && !has_checksum && matches!(code, Some("InvalidRequest" | "MissingContentMD5")) {
             self.needs_checksums.store(true, Ordering::Relaxed);
-            return self.exchange(request);
+            return self.exchange(request, credential);
         }
         let is_stale = code.is_some_and(|code| STALE.iter().any(|it| code.starts_with(it)));
         IS_STALE.fetch_or(is_stale && (is_put || request.method() == "POST"), Ordering::Relaxed);

@@ -40,6 +40,10 @@ pub struct Health {
     pub tiers: Vec<TierHealth>,
     /// Matters that need attention and do not change `state`, such as a disk that is filling up.
     pub warnings: Vec<String>,
+    /// The seconds since the last whole backup began, if one is known.
+    pub backup_age_s: Option<u64>,
+    /// The same for the last one with files.
+    pub files_backup_age_s: Option<u64>,
 }
 
 /// The health of one tier.
@@ -154,7 +158,21 @@ pub(crate) fn health(survey: &Survey) -> Health {
     let is_paused = masters.any(|it| it.deletion_paused);
     let paused = is_paused.then(|| "deletion is paused: remuda cluster resume-deletion".to_owned());
     let reset = survey.losses.as_ref().and_then(losses::warning);
-    Health { state, tiers, warnings: paused.into_iter().chain(reset).chain(of_nodes).collect() }
+    let backup_age_s = survey.backup_age_s(false);
+    let files_backup_age_s = survey.backup_age_s(true);
+    for tier in &mut tiers {
+        let (what, age_s) = match tier.tier {
+            Tier::Master => ("last backup", backup_age_s),
+            Tier::Storage => ("last backup with files", files_backup_age_s),
+            _ => continue,
+        };
+        if let Some(age_s) = age_s {
+            let age = node::display::span(proto::time::Duration::from_secs(age_s));
+            tier.say(&format!("{what} {age} ago"));
+        }
+    }
+    let warnings = paused.into_iter().chain(reset).chain(of_nodes).collect();
+    Health { state, tiers, warnings, backup_age_s, files_backup_age_s }
 }
 
 fn has_only_personal_workers(client: &Client, survey: &Survey) -> bool {

@@ -103,7 +103,14 @@ fn of_tiers(survey: &Survey, health: &Health) -> Vec<Metric> {
         let counts = [("busy", busy), ("free", 0), ("unusable", 0), (rest, all - busy)];
         counts.map(|(state, count)| ([it.node.group.to_string(), state.to_owned()], count))
     });
+    let backups = [("state", health.backup_age_s), ("files", health.files_backup_age_s)];
     vec![
+        Metric::new(
+            "backup_age_seconds",
+            "The time since the last whole backup began",
+            ["content"],
+            backups.into_iter().filter_map(|(content, age_s)| Some(([content], age_s?))),
+        ),
         Metric::new(
             "health",
             "1 for the state that `remuda health` gives a tier",

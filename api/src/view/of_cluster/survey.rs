@@ -11,6 +11,7 @@ use proto::status::Role;
 
 use super::ring;
 use super::status::Published;
+use crate::admin::backup::LastBackup;
 use crate::blocking::Cluster;
 use crate::error::Result;
 
@@ -24,6 +25,7 @@ pub(crate) struct Survey {
     pub(crate) ring: Option<RingReport>,
     /// The findings of the last check of the stored data, if there is a leader.
     pub(crate) losses: Option<(LossState, String)>,
+    pub(crate) backups: Vec<LastBackup>,
     /// The nodes that this machine cannot reach, although the cluster hears from them.
     pub(crate) heard: BTreeSet<NodeId>,
     statuses: BTreeMap<NodeId, Published>,
@@ -46,6 +48,7 @@ impl Survey {
         let mut survey = Survey::new(roster, nodes, ring::report_if_quick(cluster.client()));
         if survey.ring.is_some() {
             survey.losses = cluster.client().loss_state().ok();
+            survey.backups = LastBackup::read(cluster.client()).unwrap_or_default();
         }
         let (answering, unreached): (Vec<_>, Vec<_>) =
             survey.nodes.iter().partition(|it| it.status.is_some());
@@ -79,7 +82,23 @@ impl Survey {
         let listed = of_leaders.chain(of_primaries).flatten();
         let sick =
             listed.filter_map(|(node, text)| Some((node.parse().ok()?, text.clone()))).collect();
-        Survey { roster, nodes, ring, losses: None, heard: BTreeSet::new(), statuses, sick }
+        Survey {
+            roster,
+            nodes,
+            ring,
+            losses: None,
+            backups: Vec::new(),
+            heard: BTreeSet::new(),
+            statuses,
+            sick,
+        }
+    }
+
+    /// Returns the seconds since the last whole backup, or since the last one with files.
+    pub(crate) fn backup_age_s(&self, needs_files: bool) -> Option<u64> {
+        let fitting = self.backups.iter().filter(|backup| backup.has_files || !needs_files);
+        let taken_s = fitting.map(|backup| backup.taken_s).max()?;
+        Some((node::clock::time_of_day().as_millis() / 1_000).saturating_sub(taken_s))
     }
 
     /// Returns the status of one of its nodes.

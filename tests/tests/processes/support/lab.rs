@@ -102,11 +102,17 @@ impl Lab {
 
     /// Loses every machine, and brings the cluster back from a backup with files.
     pub(crate) fn rebuild_from(&mut self, backup: &str) {
+        self.rebuild_with(backup, "");
+    }
+
+    /// Does the same, with more flags for the restore.
+    pub(crate) fn rebuild_with(&mut self, backup: &str, flags: &str) {
         let storage: Vec<String> = self.storage.keys().cloned().collect();
         let names = ["worker-1", "balancer-1", "master-1"].into_iter();
         names.chain(storage.iter().map(String::as_str)).for_each(|name| self.lose(name));
-        self.site
-            .ok(&format!("remuda cluster restore {backup} --new-machines --config master-1.toml"));
+        self.site.ok(&format!(
+            "remuda cluster restore {backup} {flags} --new-machines --config master-1.toml"
+        ));
         self.start_nodes();
         self.start_storage(storage.len());
         self.site.says("remuda check", 1, "refill");
