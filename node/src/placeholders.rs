@@ -100,6 +100,8 @@ pub struct Slot<'a> {
     pub name: &'a str,
     range: Range<usize>,
     place: Place,
+    /// True as in curl's `%{url}`, or in `\p{L}` and `\section{One}`.
+    follows_sigil: bool,
 }
 
 impl Slot<'_> {
@@ -107,7 +109,7 @@ impl Slot<'_> {
     #[must_use]
     pub fn is_surely_meant(&self) -> bool {
         let is_code = self.place.interpreter.is_some()
-            || self.place.is(Quoting::Single)
+            || self.place.is(Quoting::Single) && self.follows_sigil
             || self.place.is(Quoting::Unknown);
         let is_word = self.name.starts_with(char::is_alphabetic)
             && !self.name.contains("..")
@@ -136,7 +138,10 @@ pub fn slots(words: &[String], position: usize) -> Vec<Slot<'_>> {
             }
             None => Place::default(),
         };
-        Slot { name, range, place }
+        let before = &word[..range.start];
+        let follows_sigil = before.ends_with(['%', '@', '{'])
+            || before.trim_end_matches(char::is_alphabetic).ends_with('\\');
+        Slot { name, range, place, follows_sigil }
     });
     slots.filter(|slot| !slot.place.is(Quoting::Inert)).collect()
 }
@@ -151,7 +156,7 @@ pub fn fill_arguments(
     for (position, word) in words.iter().map(String::as_bytes).enumerate().skip(1) {
         let mut filled = vec![Vec::new()];
         let mut end = 0;
-        for Slot { name, range, place } in slots(words, position) {
+        for Slot { name, range, place, .. } in slots(words, position) {
             let Some(values) = lists.get(name) else { continue };
             let mut values = Vec::from_iter(values.iter().map(Vec::as_slice));
             let spelled;

@@ -20,7 +20,7 @@ from ._display import _notebook
 from ._earlier import _resume, _reuse
 from ._earlier._generation import generation
 from ._errors import ClusterError, ClusterNotFound, say, tell, warn
-from ._flow import FlowRun
+from ._flow import FlowRun, variable_text
 from ._future import Future, gather
 from ._job import Job, interrupt_jobs
 from ._lock import Lock
@@ -378,10 +378,7 @@ class Client:
         fresh: str | Iterable[str] = (),
     ) -> FlowRun:
         """Submits a file with `flow = "NAME"`. `variables` and `fresh` are `--set` and `--fresh`."""
-        texts = {
-            name: str(value).lower() if isinstance(value, bool) else str(value)
-            for name, value in (variables or {}).items()
-        }
+        texts = {name: variable_text(value) for name, value in (variables or {}).items()}
         fresh = [fresh] if isinstance(fresh, str) else list(fresh)
         return FlowRun(
             _native.FlowRun.submit(self._connection().native, os.fspath(path), texts, fresh)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import math
+import numbers
+import os
 import time
 from typing import Any
 
@@ -52,3 +54,14 @@ class FlowRun:
     def forget(self, *, only_older: bool = False) -> None:
         """Removes the flow's runs with their results, or only those before this one."""
         self._native.forget(only_older)
+
+
+def variable_text(value: object) -> str:
+    """Spells a value as `--set` takes it. A list means the same as in `[vars]`."""
+    if isinstance(value, (str, numbers.Number, os.PathLike)):
+        return str(value).lower() if isinstance(value, bool) else str(value)
+    if isinstance(value, (list, tuple, range)):
+        return ",".join(variable_text(member).replace(",", "\\,") for member in value)
+    raise TypeError(
+        f"a flow's variable is a text, a number, a bool or a list of those, not {value!r}"
+    )

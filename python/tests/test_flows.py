@@ -237,6 +237,8 @@ def test_python_submits_waits_and_fetches(client, tmp_path):
         'flow = "py"\nvars = { good = false }\n[[job]]\nname = "one"\nparam = "n=1,2"\n'
         'shell = "{var:good}; echo {n}"\nget = "stdout={n}.txt"\n'
     )
+    with pytest.raises(TypeError, match="None"):
+        client.submit_flow(file, {"good": None})
     first = client.submit_flow(file)
     with pytest.raises(remuda.ClusterError, match="one n=1: exit code 1"):
         first.wait(60)
@@ -246,3 +248,15 @@ def test_python_submits_waits_and_fetches(client, tmp_path):
     client.flow_run(file).fetch()
     assert (tmp_path / "2.txt").read_text() == "2\n"
     client.flow_run(file).forget()
+
+
+def test_a_list_for_a_variable_means_the_same_as_in_the_file(client, tmp_path):
+    file = tmp_path / "flow.toml"
+    file.write_text(
+        'flow = "list"\nvars = { all = ["x"] }\n[[job]]\nname = "a"\nparam = "one={var:all}"\n'
+        'shell = "echo {one}"\nget = "stdout=out/{one}"\n'
+    )
+    run = client.submit_flow(file, {"all": ["chr1", "a,b"]})
+    run.wait(60)
+    run.fetch()
+    assert sorted(path.name for path in (tmp_path / "out").iterdir()) == ["a,b", "chr1"]

@@ -20,6 +20,8 @@ const STUCK: [&str; 5] = ["held", "no_worker", "too_large", "no_folder", "no_tim
 pub struct Finding {
     pub code: Code,
     pub text: String,
+    /// Set if no worker is large enough. It is the text without the advice.
+    pub too_large: Option<String>,
 }
 
 #[derive(Debug)]
@@ -56,6 +58,7 @@ fn findings(cluster: &Cluster, job: JobId) -> Vec<Finding> {
     let loss = loss.map(|why| Finding {
         code: Code::LostAttempts,
         text: format!("an attempt was lost: {why}"),
+        too_large: None,
     });
     let reasons = cluster
         .job_with_id(job.to_uuid())
@@ -65,10 +68,15 @@ fn findings(cluster: &Cluster, job: JobId) -> Vec<Finding> {
     let storage = reasons.iter().find(|found| found.reason == "storage").map(|found| Finding {
         code: Code::Waiting,
         text: format!("outputs of finished tasks wait for storage: {}", found.text),
+        too_large: None,
     });
     let stuck = reasons.iter().find(|found| STUCK.contains(&found.reason)).map(|found| {
         let advice = found.advice.as_ref().map(|advice| format!("; {advice}")).unwrap_or_default();
-        Finding { code: Code::Stuck, text: format!("the tasks wait: {}{advice}", found.words) }
+        Finding {
+            code: Code::Stuck,
+            text: format!("the tasks wait: {}{advice}", found.words),
+            too_large: (found.reason == "too_large").then(|| found.words.clone()),
+        }
     });
     [loss, storage, stuck].into_iter().flatten().collect()
 }

@@ -156,6 +156,12 @@ fn variables(top: &Keys, request: &FlowFile) -> Result<Values> {
         variables.insert(format!("var:{name}"), value);
     }
     for (name, value) in &request.variables {
+        let is_list =
+            top.table.get("vars").and_then(|vars| vars.get(name)).is_some_and(Value::is_array);
+        if is_list && value.starts_with('[') && value.ends_with(']') {
+            return Err(Error::invalid(format!("the list for {name:?} has brackets"))
+                .with_hint(format!("write it as {name}=a,b")));
+        }
         if variables.insert(format!("var:{name}"), value.clone()).is_none() {
             return Err(Error::invalid(format!(
                 "{name:?} is not among the [vars] of {}",

@@ -5,7 +5,7 @@ use std::path::{Component, Path};
 use std::sync::Arc;
 
 use client::Notes;
-use node::placeholders::{names, slots};
+use node::placeholders::{Slot, fill, names, slots};
 use proto::flow::{INPUTS_FOLDER, InputKind, InputRule};
 
 use super::file::FlowSpec;
@@ -177,9 +177,11 @@ impl Graph {
                     ));
                 }
                 let parent = self.adopt(step, reference.step)?;
+                let of_piece =
+                    ["stem", "name"].into_iter().filter(|name| !self.is_users_column(parent, name));
                 let new = names(&reference.pattern)
                     .filter(|name| !parent.has_column(name))
-                    .chain(["stem", "name"]);
+                    .chain(of_piece);
                 step.late_columns.extend(new.map(String::from));
                 let column = Column {
                     name: format!("piece of {}", step.spec.name),
@@ -197,6 +199,15 @@ impl Graph {
             _ => self.adopt(step, of_job.unwrap_or(&texts[0]))?.table.clone(),
         };
         Ok(())
+    }
+
+    /// Returns false for a column that the step lacks, or that only `each-file` has added by itself.
+    fn is_users_column(&self, step: &Step, name: &str) -> bool {
+        let Some(position) = step.table.position(name) else { return false };
+        let origin = &step.table.columns[position].origin;
+        let lineage = std::iter::successors(Some(step), |step| Some(&self.steps[step.parent?]));
+        let has_files = lineage.last().is_some_and(|first| first.spec.keys.has("each-file"));
+        !has_files || origin.is_empty() || names(origin).any(|captured| captured == name)
     }
 
     fn adopt(&self, step: &mut Step, parent: &str) -> Result<&Step> {
@@ -399,6 +410,7 @@ impl Graph {
             .iter()
             .flat_map(|word| word.split(|letter| " \t\n;&|()<>'\"=`".contains(letter)));
         for word in words {
+            let word = &fill(word, |name| self.flow.variables.get(name).cloned());
             let path = tidy(word);
             let ending = path.rsplit_once('.').map_or("", |(_, ending)| ending);
             let local = self.flow.folder.join(&path);
@@ -435,19 +447,29 @@ impl Graph {
                 None => Err(Error::invalid(format!("{{{name}}} names no input of the step"))),
             },
             _ => step.table.require(name).map(drop).map_err(|error| {
-                error.with_hint("an input is {input:NAME}, a variable {var:NAME}, and the shell's own brace \\{")
+                error.with_hint("an input is {input:NAME}, a variable {var:NAME}, and a brace that is text \\{ outside of quotes")
             }),
         }
         };
+        let is_meant = |slot: &Slot<'_>| {
+            // Snakemake writes `{sample:q}`, and GNU parallel `{file/.}`.
+            let has_suffix = slot.name.split_once([':', '/']).is_some_and(|(name, rest)| {
+                ["q", "", ".", "/"].contains(&rest) && (name == "file" || step.has_column(name))
+            });
+            slot.is_surely_meant() || has_suffix
+        };
         for position in 1..spec.words.len() {
-            for slot in slots(&spec.words, position).iter().filter(|slot| {
-                slot.is_surely_meant()
-                    || slot
-                        .name
-                        .split_once(':')
-                        .is_some_and(|(name, rest)| rest == "q" && step.has_column(name))
-            }) {
-                check(slot.name).map_err(|error| spec.keys.locate(spec.command_key(), error))?;
+            for slot in slots(&spec.words, position).into_iter().filter(is_meant) {
+                let located = |error| spec.keys.locate(spec.command_key(), error);
+                check(slot.name).map_err(located)?;
+                let mut inner =
+                    self.flow.variables.get(slot.name).into_iter().flat_map(|text| names(text));
+                if let Some(name) = inner.find(|name| step.has_column(name)) {
+                    let text = format!("{{{name}}} is not filled inside {{{}}}", slot.name);
+                    return Err(located(
+                        Error::invalid(text).with_hint("put it into the command itself"),
+                    ));
+                }
             }
         }
         for name in spec.all_outputs().flat_map(|pattern| names(pattern)) {

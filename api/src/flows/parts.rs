@@ -128,7 +128,12 @@ impl<'a> Parts<'a> {
         }
         let columns = self.naming_columns(table, rows, is_fixed);
         if !columns.is_empty() {
-            return table.labels(rows, &columns);
+            let is_path = |column: &usize| self.rank(&table.columns[*column]) == Rank::Path;
+            return table.labels(
+                rows,
+                &columns,
+                &Vec::from_iter(columns.iter().copied().filter(is_path)),
+            );
         }
         // The workers add the names of pieces. Otherwise `inputs/*/FILE` must also match a list of one row.
         let has_free = |role| table.positions(role).any(|column| !is_fixed(column));
@@ -209,7 +214,9 @@ impl<'a> Parts<'a> {
                 return Err(Error::invalid("its cell is empty")
                     .with_hint("fill it in, or write optional-input"));
             }
-            let files = (wish.find_file)(&fill(text, value), is_optional)?;
+            // A cell that is a whole path says with its emptiness that there is no file.
+            let is_cell = names(text).any(|name| text == format!("{{{name}}}"));
+            let files = (wish.find_file)(&fill(text, value), is_optional && !is_cell)?;
             // The file of a skipped row is left out. A task with one row learns of that from its first input.
             let needs_gate = if step.groups.is_some() { !is_shared } else { !step.spec.is_on };
             let task = if needs_gate { self.gate_of(step, member) } else { None };

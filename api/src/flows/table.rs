@@ -201,13 +201,27 @@ impl Table {
     }
 
     /// Returns a name of a folder for each row. Different values give different names.
-    pub(super) fn labels(&self, rows: &[usize], columns: &[usize]) -> Vec<String> {
+    /// The `paths` among the columns give only their file names if those suffice, since files may move.
+    pub(super) fn labels(&self, rows: &[usize], columns: &[usize], paths: &[usize]) -> Vec<String> {
+        let whole = |row: usize| self.cells(row, columns);
+        let short = |row: usize| {
+            let shorten = |(cell, column): (Cell, &usize)| match cell.rsplit_once('/') {
+                Some((_, name)) if paths.contains(column) => name.into(),
+                _ => cell,
+            };
+            Vec::from_iter(whole(row).into_iter().zip(columns).map(shorten))
+        };
+        let count = |cells_of: &dyn Fn(usize) -> Vec<Cell>| {
+            BTreeSet::from_iter(rows.iter().map(|row| cells_of(*row))).len()
+        };
+        let is_short = !paths.is_empty() && count(&short) == count(&whole);
+        let cells_of = |row: usize| if is_short { short(row) } else { whole(row) };
         let mut owners = BTreeMap::<_, BTreeSet<_>>::new();
-        for cells in rows.iter().map(|row| self.cells(*row, columns)) {
+        for cells in rows.iter().map(|row| cells_of(*row)) {
             owners.entry(folder_name(&cells.join("_"))).or_default().insert(cells);
         }
         let label = |row: &usize| {
-            let cells = self.cells(*row, columns);
+            let cells = cells_of(*row);
             let plain = folder_name(&cells.join("_"));
             // The order of the rows must not decide which of them gets a contested name.
             if owners[&plain].len() == 1 || cells == [plain.as_str().into()] {

@@ -1,8 +1,10 @@
 //! Starts the servers of the private cluster when a run needs them, and ends them when they are idle.
 
+use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufRead, BufReader};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
@@ -33,6 +35,10 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3_600);
 const USERS: &str = "users";
 const STARTER: &str = "starter";
 const LOG: &str = "log";
+/// It has the path of the cluster's folder at the last start.
+const PLACE: &str = "place";
+
+const STOP_SECONDS: u32 = 60;
 
 /// Keeps the servers running.
 #[derive(Debug)]
@@ -73,6 +79,9 @@ impl Servers {
             Ok([users, starter])
         };
         let [users, _starter] = lock().context(|| format!("use {}", around.display()))?;
+        if is_for_flows {
+            stop_if_moved(&folder)?;
+        }
         if !dev::lock::is_held(&folder) {
             start(&folder, is_for_flows)?;
         }
@@ -82,6 +91,22 @@ impl Servers {
     }
 }
 
+/// Servers keep the paths of their start, which a renamed project no longer has.
+fn stop_if_moved(folder: &Path) -> Result<(), Failure> {
+    let Some(holder) = dev::lock::Holder::find(folder) else { return Ok(()) };
+    let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+    let Ok(first) = fs::read(folder.with_file_name(PLACE)) else { return Ok(()) };
+    if identity(Path::new(OsStr::from_bytes(&first))) != identity(folder) {
+        holder.terminate()?;
+        if !holder.wait(STOP_SECONDS) {
+            return Err(Failure::failed(
+                "the servers from before the project was moved do not end",
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn start(folder: &Path, is_for_flows: bool) -> Result<(), Failure> {
     let log = folder.with_file_name(LOG);
     let await_addresses = || -> io::Result<usize> {
@@ -89,6 +114,7 @@ fn start(folder: &Path, is_for_flows: bool) -> Result<(), Failure> {
         if !is_for_flows {
             _ = fs::remove_dir_all(folder);
         }
+        fs::write(folder.with_file_name(PLACE), folder.as_os_str().as_bytes())?;
         let mut command = Command::new(std::env::current_exe()?);
         command
             .arg(SERVERS_ENTRY)

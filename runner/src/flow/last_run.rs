@@ -1,6 +1,7 @@
 //! Follows the last run of a flow, on a cluster or on the project's own servers.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::Path;
 
 use client::internal::Code;
@@ -27,7 +28,8 @@ use terminal::output::{self, json};
 use super::report;
 use crate::site::cluster_name;
 
-/// The ending of the file that exists while the last run is one on this machine.
+/// The ending of the file that exists while the last run is one on this machine. Each run that is at work
+/// has a shared lock on it.
 const LOCAL: &str = "local";
 
 /// The longest delay in noticing Ctrl-C.
@@ -44,6 +46,8 @@ pub struct LastRun {
     /// It must stop before the servers are released.
     pub(super) worker: Option<OwnWorker>,
     pub(super) servers: Option<Servers>,
+    /// The open [`LOCAL`] file.
+    mark: Option<File>,
 }
 
 impl LastRun {
@@ -63,6 +67,7 @@ impl LastRun {
             file: quoted(&path.to_string_lossy()),
             worker: None,
             servers,
+            mark: File::open(project.state_file(LOCAL)).ok().filter(|_| is_local),
         })
     }
 
@@ -73,17 +78,26 @@ impl LastRun {
         cluster: Cluster,
         servers: Option<Servers>,
     ) -> Result<LastRun, Failure> {
-        let mark = flow.project.state_file(LOCAL);
-        let marked = match &servers {
-            Some(_) => std::fs::write(&mark, ""),
-            None if mark.exists() => std::fs::remove_file(&mark),
-            None => Ok(()),
+        let mark_path = flow.project.state_file(LOCAL);
+        let mark = match &servers {
+            Some(_) => {
+                File::create(&mark_path).and_then(|file| file.lock_shared().map(|()| Some(file)))
+            }
+            None if mark_path.exists() => std::fs::remove_file(&mark_path).map(|()| None),
+            None => Ok(None),
         };
-        marked.context(|| format!("change {}", mark.display()))?;
+        let mark = mark.context(|| format!("change {}", mark_path.display()))?;
         let (run, steps) = flow.submit(&cluster, &mut RemoteBar::default())?;
         drop(flow);
         output::notes(Code::Reused, steps.iter().map(report::planned));
-        Ok(LastRun { run, cluster, file: quoted(&path.to_string_lossy()), worker: None, servers })
+        Ok(LastRun {
+            run,
+            cluster,
+            file: quoted(&path.to_string_lossy()),
+            worker: None,
+            servers,
+            mark,
+        })
     }
 
     /// Returns its cluster, whose servers stay while this exists.
@@ -94,7 +108,20 @@ impl LastRun {
 
     pub fn print_status(&self, as_json: bool) -> Result<(), Failure> {
         let status = self.run.status()?;
+        if !status.state.is_final() && self.is_stopped() {
+            output::note(Code::Stuck, &self.stopped_text());
+        }
         if as_json { json::print(&status) } else { output::print(&report::status(&status)) }
+    }
+
+    /// Returns true if the flow is one on this machine, and no process runs its tasks.
+    fn is_stopped(&self) -> bool {
+        let is_free = |mark: &File| mark.try_lock().is_ok() && mark.unlock().is_ok();
+        self.worker.is_none() && self.mark.as_ref().is_some_and(is_free)
+    }
+
+    fn stopped_text(&self) -> String {
+        format!("its run has stopped; go on with: remuda run --file {}", self.file)
     }
 
     pub fn cancel(&self, as_json: bool) -> Result<(), Failure> {
@@ -164,6 +191,7 @@ impl LastRun {
         let progress = Progress::text();
         let mut lookout = Lookout::new(clock.now());
         let mut look_due = clock.now() + LOOK_INTERVAL;
+        let mut too_large: Option<String> = None;
         let mut ended_steps = BTreeSet::new();
         while !stop.is_requested() {
             if let (Some(servers), Some(worker)) = (&self.servers, &mut self.worker)
@@ -179,6 +207,14 @@ impl LastRun {
             }
             let Some(status) = unless_away(reader.status(false))? else { continue };
             look_due = clock.now() + LOOK_INTERVAL;
+            if !status.state.is_final() && self.is_stopped() {
+                return Err(Failure::failed(self.stopped_text()));
+            }
+            let is_idle = status.steps.iter().all(|step| step.running == 0);
+            if let Some(words) = too_large.take_if(|_| is_idle) {
+                return Err(Failure::failed(format!("this machine is too small: {words}"))
+                    .hint("lower the step's limits, or use --cluster; the next run keeps all that is done"));
+            }
             progress.show_text(report::steps(&status));
             for step in status.steps.iter().filter(|step| step.has_ended && !progress.is_visible())
             {
@@ -192,6 +228,11 @@ impl LastRun {
                 continue;
             };
             for finding in lookout.look(clock.now(), &self.cluster, JobId(job.as_u128())) {
+                // No larger worker will come to the project's own servers.
+                if self.worker.is_some() && finding.too_large.is_some() {
+                    too_large = finding.too_large;
+                    continue;
+                }
                 progress.show_text(String::new());
                 output::note(finding.code, &finding.text);
             }
@@ -203,8 +244,10 @@ impl LastRun {
                 Code::Continues,
                 &format!("the flow continues; wait again: remuda wait --file {file}"),
             );
-        } else if self.worker.take().is_none() {
-            // On this machine, the tasks wait for the next run instead, and keep their checkpoints.
+        } else if self.worker.take().is_some() {
+            // On this machine, the tasks wait for the next run, and keep their checkpoints.
+            output::note(Code::Continues, &self.stopped_text());
+        } else {
             self.run
                 .cancel()
                 .map_err(|error| Failure::from(error).within("the flow is not cancelled"))?;

@@ -284,3 +284,40 @@ fn a_group_leaves_out_what_its_filter_has_skipped() {
         "a1 b1 b2\nexit 2\nexit 2\n1\n",
     );
 }
+
+#[test]
+fn moved_lanes_run_nothing_and_a_sheet_keeps_its_own_name() {
+    prints(
+        r#"mkdir old; echo 1 >old/1.fq; echo 2 >old/2.fq; printf 'name,fastq\nann,old/1.fq\nann,old/2.fq\n' >s.csv
+        echo 'split -l 1 $1 part' >cut.sh; begin 'vars = { script = "cut.sh" }'
+        step merge 'cat {inputs:x} >all; bash {var:script} all' 'table = "s.csv"' 'group-by = "name"' 'input = "x={fastq}"' 'output = "part*"'
+        step work 'echo {name} {stem}' 'each-file = "job:merge/part*"' 'up-to = 3' 'get = "stdout=out/{name}-{stem}"'
+        flow; grep . out/*; mv old new; sed -i s/old/new/ s.csv; remuda run --file f.toml --dry-run | grep -c ": 1 reused""#,
+        "out/ann-partaa:ann partaa\nout/ann-partab:ann partab\n2\n",
+    );
+}
+
+#[test]
+fn a_mistake_that_would_become_text_or_an_absent_file_is_refused() {
+    prints(
+        r#"printf 'id,mate\na,typo.fq\n' >s.csv
+        try() { begin 'vars = { group = "SM:{id}", list = [1] }'; step a "$1 " 'table = "s.csv"' "${@:2}"; flow; }
+        try "echo 'SM:{sample}'"; try 'echo {var:group}'; try 'echo {id/.}'; try true 'optional-input = "mate={mate}"'
+        try "echo '%{url}' '\p{L}' '{'x'}' | awk '{print}'" 'optional-input = "mate={id}.fq"' 'get = "stdout=out"'
+        cat out; flow --set 'list=[1,2]'"#,
+        "exit 2\nexit 2\nexit 2\nexit 2\n%{url} \\p{L} {x}\nexit 2\n",
+    );
+}
+
+#[test]
+fn a_local_flow_waits_neither_for_a_stopped_run_nor_for_a_larger_machine() {
+    prints(
+        r#"unset REMUDA_CLUSTER; export REMUDA_RUN_IDLE=3s
+        step a true 'mem = "500T"'; flow; grep -c 'too small' said
+        remuda wait --file f.toml 2>&1 | grep -c 'its run has stopped'
+        begin; step a 'echo 1' 'get = "stdout=out"'; flow
+        mv $top/project $top/moved; cd $top/moved; rm out; flow; cat out
+        remuda dev stop --dir .remuda-flows/local-*/cluster >&2"#,
+        "exit 1\n1\n1\n1\n",
+    );
+}

@@ -172,6 +172,11 @@ impl Search<'_> {
                 let text = format!("it needs a task of an earlier step, which is {state}");
                 return Err(InputError::Job(Cause::InputFailed, text));
             }
+            // The masters have caught up, so it will not come back.
+            Some(Err(error)) if error.is_of_missing_job() => {
+                let text = "the job of an earlier step was dropped or forgotten: run the flow again";
+                return Err(InputError::Job(Cause::InputFailed, text.to_owned()));
+            }
             Some(Err(error)) => {
                 return Err(missing(&format!("the input {:?}", self.rule.name), &error));
             }
