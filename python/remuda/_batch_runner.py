@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import pathlib
 import types
+from collections.abc import Collection
 from pickle import dumps, loads
 from typing import Any
 
-from . import _task
+from . import _once, _task
 from ._errors import NotPicklable
 from ._on_worker._parcels import PACKED_BYTES, RESULT, Outcome
 from ._on_worker._rows import as_list
@@ -30,24 +32,54 @@ class BatchRunner(Runner):
     def call_together(self, first: int, items: list[bytes]) -> list[Outcome] | None:
         """Calls the function once for a batch. Returns None if only smaller ones can show the bad row."""
         rows, refused = self._batch_arguments(first, items)
-        values: list[Any] | None = []
         try:
-            if len(refused) < len(rows):
-                values = self._call_with_lists([row for row in rows if row] if refused else rows)
-                self._good_row = next((first + at, items[at]) for at, row in enumerate(rows) if row)
-        except WrongResult as wrong:
-            values = [wrong.args[0]] * (len(rows) - len(refused))
-        except BaseException as error:
-            values = [error] if len(rows) == 1 else None
-            if self._has_begun and self._health.note_failure(self._scripts.values()):
-                self._agent.is_spent = not self._still_works()
-        if values is not None:
+            called = [row for row in rows if row] if refused else rows
+            values = self._call_with_lists(called) if called else []
             for position, refusal in refused.items():
                 values.insert(position, refusal)
-        outcomes = self._batch_outcomes(values or [])
+            outcomes = self._batch_outcomes(values)
+            if not self._can_stand(outcomes, refused.keys(), first, items):
+                outcomes = []
+        except WrongResult as wrong:
+            self._drop_outputs(set())
+            outcomes = [self._failed(refused.get(row, wrong.args[0])) for row in range(len(rows))]
+        except BaseException as error:
+            outcomes = [self._failed(error)] if len(rows) == 1 else []
+            if self._has_begun and self._health.note_failure(self._scripts.values()):
+                self._agent.is_spent = not self._still_works()
         if _task.observer:
-            outcomes = _task.observer.end_batch(outcomes, rows)
+            outcomes = _task.observer.end_batch(outcomes, rows, self._pickles(first, items))
         return outcomes or None
+
+    def _pickles(self, first: int, items: list[bytes]) -> bytes:
+        return b"".join(items if self._items is None else self._items[first : first + len(items)])
+
+    def _can_stand(
+        self, outcomes: list[Outcome], refused: Collection[int], first: int, items: list[bytes]
+    ) -> bool:
+        """Returns false if a failed row may have harmed the others."""
+        good = [row for row, it in enumerate(outcomes) if isinstance(it, bytes) or not it[0]]
+        if good:
+            self._good_row = first + good[0], items[good[0]]
+        has_failures = len(good) + len(refused) < len(outcomes)
+        # Nothing says to which row they belong, and that row may later be reused without the others.
+        unnamed = sorted(self._outputs())
+        if unnamed and not has_failures:
+            text = (
+                f"a batch has written {unnamed[0].name!r} into its outputs, but no row returns it"
+            )
+            raise WrongResult(ValueError(f"{text}: put its pathlib.Path into its row's result"))
+        if has_failures and _once.models():
+            self._agent.is_spent = not self._still_works()
+        return len(outcomes) == 1 or not (unnamed or self._agent.is_spent)
+
+    def _outputs(self) -> set[pathlib.Path]:
+        paths = pathlib.Path(self._agent.outputs).rglob("*") if self._agent.has_outputs else ()
+        return {path for path in paths if path.is_symlink() or not path.is_dir()}
+
+    def _drop_outputs(self, kept: set[pathlib.Path]) -> None:
+        for path in self._outputs() - kept:
+            path.unlink()
 
     def _batch_arguments(
         self, first: int, items: list[bytes]
@@ -98,11 +130,14 @@ class BatchRunner(Runner):
         """Tries a row that has worked before. That takes less time than building a model again."""
         if not self._good_row:
             return False
+        outputs = self._outputs()
         try:
             (value,) = self._call_with_lists([self._arguments(*self._good_row)])
             return not isinstance(value, BaseException)
         except BaseException:
             return False
+        finally:
+            self._drop_outputs(outputs)
 
     def _batch_outcomes(self, values: list[Any]) -> list[Outcome]:
         if ATOMS.issuperset(map(type, values)):

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import _thread
+import contextlib
 import functools
 import gc
+import pickle
+import types
+from collections.abc import Iterable
 from typing import Any, Callable, Generic, TypeVar
 
 from . import _task
@@ -22,6 +26,8 @@ class Built:
         with _parcels.noting(self.paths):
             args, kwargs = once._given()
         self.value = _script.awaited(once._factory(*args, **kwargs))
+        # Its key may have the addresses of its arguments.
+        self._once = None if once._key else once
         # The last job that has used it.
         self.job = ""
         # It may have started a server. Workers before release 0.4.0 lack this.
@@ -52,6 +58,36 @@ def _make_room() -> None:
         gc.collect()
 
 
+def _identity(value: Any, around: tuple[int, ...]) -> object:
+    """Returns a key that is equal for equal values of this process. `around` are those that hold it."""
+    if id(value) in around:
+        return around.index(id(value))
+    kind = type(value)
+    parts: Iterable[object]
+    if kind in (tuple, list):
+        parts = value
+    elif kind is dict:
+        parts = value.items()
+    elif kind is functools.partial:
+        parts = value.func, value.args, value.keywords
+    elif kind is types.FunctionType:
+        cells = [gc.get_referents(cell) for cell in value.__closure__ or ()]
+        parts = (
+            value.__code__,
+            id(value.__globals__),
+            value.__defaults__,
+            value.__kwdefaults__,
+            cells,
+        )
+    else:
+        with contextlib.suppress(TypeError):
+            return kind, hash(value), value
+        with contextlib.suppress(Exception):
+            return kind, pickle.dumps(value)
+        return kind, id(value)
+    return kind, *(_identity(part, (*around, id(value))) for part in parts)
+
+
 class Once(Generic[T]):
     """The result of `once`. Calling it calls the object."""
 
@@ -69,7 +105,7 @@ class Once(Generic[T]):
 
     def get(self) -> T:
         """Returns the object of this interpreter, and builds it if there is none."""
-        key = self._key or self
+        key = self._key or self._identity
         with _lock:
             built = _built.get(key)
             if built is None or (_task.agent and not _parcels.are_there(built.paths)):
@@ -80,6 +116,11 @@ class Once(Generic[T]):
             built.job = _current_job()
         value: T = built.value
         return value
+
+    @functools.cached_property
+    def _identity(self) -> object:
+        """A function may call `once` each time that it runs."""
+        return _identity((self._factory, self._arguments), ())
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         model: Any = self.get()

@@ -136,6 +136,15 @@ class ReturnedFile(File):
 
     __str__ = __fspath__
 
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, ReturnedFile):
+            # The calls of one slot have the same folder.
+            return (self._path, self._files) == (other._path, other._files)
+        return self._path == other
+
+    def __hash__(self) -> int:
+        return hash(self._path)
+
     def __repr__(self) -> str:
         return f"<remuda.File {self._inside} of a call>"
 

@@ -21,7 +21,10 @@ LINK_BYTES = 16
 # The kinds of reads. Results store them, so they never change.
 CONTENT = "content"
 STATUS = "status"
+TIMES = "times"
 LISTING = "listing"
+# A listing with the sizes and times of its files.
+ENTRIES = "entries"
 WRITE = "write"
 APPEND = "append"
 VARIABLE = "variable"
@@ -31,6 +34,9 @@ UNSEEN = "unseen"
 READS_NO_FILES = ""
 READS_FILES = "files"
 RUNS_CODE = "code"
+
+STATUSES = (STATUS, TIMES)
+LISTINGS = (LISTING, ENTRIES)
 
 # A name is an absolute path, or begins with one of these.
 CODE = "code:"
@@ -88,7 +94,16 @@ class LocalStates:
     def of(self, kind: str, path: str) -> str | None:
         """Returns None if this process may not look."""
         try:
-            return of_names(os.listdir(path)) if kind == LISTING else self._of_file(kind, path)
+            if kind == LISTING:
+                return of_names(os.listdir(path))
+            if kind == ENTRIES:
+                names = set(os.listdir(path)) - {"__pycache__"}
+                return of_names(f"{name} {self.of(TIMES, f'{path}/{name}')}" for name in names)
+            if kind in STATUSES and os.path.islink(path):
+                target = os.path.realpath(path)
+                state = self._of_file(kind, target) if os.path.exists(target) else ABSENT
+                return f"{digest(os.fsencode(os.readlink(path)))} {state}"
+            return self._of_file(kind, path)
         except PermissionError:
             return None
         except (OSError, ValueError):
@@ -100,6 +115,8 @@ class LocalStates:
             return "no file"
         if kind == STATUS:
             return str(found.st_size)
+        if kind == TIMES:
+            return f"{found.st_size} {found.st_mtime_ns}"
         # The last part tells apart two files of equal size and time, but also two copies of one.
         stamp = f"{found.st_size} {found.st_mtime_ns}/{found.st_ctime_ns}"
         # All members of a cluster see the digest, and could guess a password from it.

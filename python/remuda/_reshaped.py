@@ -6,6 +6,7 @@ import operator
 from collections.abc import Iterator
 from typing import Any, Generic, TypeVar
 
+from ._errors import say
 from ._on_worker._rows import FailedRow, RowsUnknown, Shape, flattened
 from ._output import Failure, unwrap
 
@@ -37,6 +38,8 @@ class Rows(Generic[T]):
         return Rows(self._job, self._shape._replace(drops_failures=True), self._up_to)
 
     def __iter__(self) -> Iterator[T]:
+        left_out = 0
+        first_error = ""
         for _, decoder, first, entries in self._job._in_order():
             for task, entry in enumerate(entries, first):
                 value = decoder.value(task, entry)
@@ -46,11 +49,15 @@ class Rows(Generic[T]):
                     and not decoder.is_done(task, entry)
                 )
                 if is_plain_failure and self._shape.drops_failures:
+                    left_out += 1
+                    first_error = first_error or f"Call {task} gave {value.error!r:.300}"
                     continue
                 for row in flattened(unwrap(value, False), self._shape.depth):
                     if type(row) is FailedRow:
                         raise row.error
                     yield row
+        if left_out:
+            say("skipped", f"{self._job!r}: {left_out} failed calls are left out. {first_error}")
 
     def _bound(self) -> int:
         count: int = self._job._task_count()

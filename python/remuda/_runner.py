@@ -118,7 +118,7 @@ class Runner:
             observer.begin_job()
             # Other jobs pay nothing, and have no cycle that would keep their globals.
             vars(self)["call"] = lambda index, item: observer.end_call(
-                Runner.call(self, index, item)
+                Runner.call(self, index, item), item if self._items is None else self._items[index]
             )
         if os.environ.get(_checkpoint.VARIABLE):
             # The interpreter has one call, and a checkpoint may have brought outputs.

@@ -317,17 +317,21 @@ class File:
     def glob(self, pattern: str) -> list[File]:
         """Returns the entries that match a pattern such as "**/*.jpg", sorted by their paths.
 
-        As in a shell, `*` passes over hidden names.
+        As in a shell, `*` passes over hidden names, and a last `/` means only folders.
         """
-        if pattern.startswith("/") or not (
-            parts := [it for it in pattern.split("/") if it not in ("", ".")]
+        if (
+            pattern.startswith("/")
+            or ".." in pattern.split("/")
+            or not (parts := [it for it in pattern.split("/") if it not in ("", ".")])
         ):
             raise ValueError(f'{pattern!r} is no pattern inside the folder, such as "*.txt"')
         if self._resolve() is not None:
             raise NotADirectoryError(f"{self!r} is a file")
-        return [self / path for path in sorted(set(self._matches("", parts)))]
+        matches = self._matches("", parts)
+        paths = {path for path, is_folder in matches if is_folder or not pattern.endswith("/")}
+        return [self / path for path in sorted(paths)]
 
-    def _matches(self, folder: str, parts: list[str]) -> Iterator[str]:
+    def _matches(self, folder: str, parts: list[str]) -> Iterator[tuple[str, bool]]:
         part, *rest = parts
         if part == "**":
             yield from self._matches(folder, rest or ["*"])
@@ -339,7 +343,7 @@ class File:
                 continue
             path = posixpath.join(folder, entry.name)
             if not rest:
-                yield path
+                yield path, entry.kind == "directory"
             elif entry.kind == "directory":
                 yield from self._matches(path, rest)
 

@@ -73,6 +73,51 @@ def test_a_batch_keeps_a_model_that_still_works(client, weights):
     assert len(set(results)) == 2
 
 
+def test_a_row_that_breaks_the_model_and_is_returned_as_an_error_costs_one_row(client, weights):
+    model = remuda.once(model_class(), weights("2"))
+
+    def attempt(row):
+        try:
+            return model.get().one(row)[0]
+        except AssertionError as error:
+            return error
+
+    batched = client.options(batch=4, cpus="all")
+    results = outcomes(batched.map(lambda rows: list(map(attempt, rows)), range(12)))
+    assert results == ["AssertionError" if row == 5 else 2 * row for row in range(12)]
+
+
+def test_a_function_may_call_once_each_time(client):
+    def work(size):
+        return remuda.once(lambda sizes: os.urandom(sizes[0] + size), [8]).get(), os.getpid()
+
+    results = set(client.options(cpus="all").map(work, [1, 2] * 4))
+    assert len(results) == len({(len(value), process) for value, process in results}) < 8
+
+
+def test_a_file_of_a_batch_needs_a_row_that_returns_it(client):
+    def write(rows, returns):
+        paths = [remuda.current_task().outputs / str(row) for row in rows]
+        for path in paths:
+            path.write_text(path.name)
+        return [KeyError() if path.name == "0" else returns and path for path in paths]
+
+    job = client.options(batch=4).map(write, range(4), returns=True)
+    assert [path.read_bytes() for path in job.successes()] == [b"1", b"2", b"3"]
+    with pytest.raises(ValueError, match="no row returns it"):
+        client.options(batch=4).map(write, range(1, 5), returns=False)[3]
+
+
+def test_a_returned_link_gives_its_target(client, weights):
+    def link(target):
+        (path := remuda.current_task().outputs / "link").symlink_to(target)
+        return path
+
+    links = client.map(link, [weights("2")])
+    assert client.map(pathlib.Path.read_text, links)[0] == "2"
+    assert links[0] == links[0]
+
+
 def test_a_retry_does_not_meet_what_its_failure_has_broken(scripts):
     script = """
         def load():
@@ -185,6 +230,7 @@ def test_a_folder_goes_in_and_files_pass_through_stages_and_come_out(client, tmp
         (tmp_path / "in" / name).write_text(text)
     client.upload(tmp_path / "in", name=tmp_path.name)
     files = client.file(f"name:{tmp_path.name}").glob("**/*.txt")
+    assert len(client.upload(tmp_path / "in").glob("*/")) == 1
     passed = stage(lambda path: path, stage(upper, stage(lambda path: path, files)))
     for items in (passed, list(passed)):
         seen = stage(lambda path: (path.name, path.read_text().count(path.stem.upper())), items)

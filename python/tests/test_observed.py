@@ -13,7 +13,7 @@ import remuda
 ITEMS = range(3)
 
 DEFINITIONS = """
-import functools, glob, importlib, json, pathlib, pickle, subprocess
+import array, functools, glob, importlib, json, linecache, pathlib, pickle, subprocess
 from concurrent.futures import ThreadPoolExecutor
 import kit
 def at(name):
@@ -34,6 +34,10 @@ def held():
     return Holder.inner["cache"][0]
 def by_default(cache=[]):
     return (cache or cache.append(at("default").read_text()) or cache)[0]
+BUFFER = array.array("b", [0])
+def in_place():
+    BUFFER[0] = BUFFER[0] or len(at("place").read_text())
+    return BUFFER[0]
 def in_thread(path):
     with ThreadPoolExecutor(1) as pool:
         return pool.submit(path.read_text).result()
@@ -47,6 +51,10 @@ WAYS = {
     "in_thread(at(f'thread{n}'))": "data/thread{n}",
     "os.path.getsize(at(f'size{n}'))": "data/size{n}",
     "len(os.listdir(at(f'list{n}')))": "data/list{n}/{version}",
+    "[entry.stat().st_size for entry in os.scandir(at(f'scan{n}'))]": "data/scan{n}/a",
+    "os.path.getmtime(at(f'time{n}'))": "data/time{n}",
+    "linecache.getline(str(at('line')), 1)": "data/line",
+    "in_place()": "data/place",
     "cached()": "data/cached",
     "lazy()": "data/lazy",
     "held()": "data/held",
@@ -144,6 +152,15 @@ def test_an_entry_of_an_upload_counts_with_what_lies_beside_it(client, again, tm
     assert len(run({"a.txt": "a", "b.txt": "b", "notes": "1"})) == 2
     assert run({"c.txt": "c", "notes": "2"}) == [("c", False)]
     assert run({"b.skip": ""}) == [("b", True)]
+
+
+def test_a_link_counts_by_its_target(again, tmp_path):
+    link = tmp_path / "current"
+    for target, wanted in [("v1", ["v1"]), ("v1", []), ("v2", ["v2"])]:
+        (tmp_path / target).mkdir(exist_ok=True)
+        link.unlink(missing_ok=True)
+        link.symlink_to(target)
+        assert again(lambda _: link.resolve().name, [0]) == wanted
 
 
 def test_a_program_may_read_beside_its_entry(client, again, tmp_path):

@@ -129,7 +129,7 @@ catalogue! {
         OutsideJob = "outside_job",
         /// A sheet of a job file names the tasks of another step by their numbers.
         TaskByNumber = "task_by_number",
-        /// A step of a flow has skipped some rows.
+        /// A step of a flow has skipped some rows, or Python's `successes` some calls.
         Skipped = "skipped",
         /// A UUID means only a retry, or a job whose other parts stay.
         PartOfJob = "part_of_job",

@@ -192,14 +192,14 @@ class Comparison:
             return False
         if kind == _reads.VARIABLE:
             return self._has_variable_changed(name, is_own=bool(state))
-        if kind not in (_reads.CONTENT, _reads.STATUS, _reads.LISTING, _reads.WRITE):
+        if kind not in (_reads.CONTENT, *_reads.STATUSES, *_reads.LISTINGS, _reads.WRITE):
             return True
         if name.startswith((_reads.CODE, _reads.UPLOAD)):
             return self._has_sent_file_changed(kind, name)
         if kind == _reads.WRITE:
             return self._is_output_replaced(read, ran_here)
         # A call has only looked if the place of an output is free.
-        if name in self.observed.written and (kind == _reads.STATUS or state == _reads.ABSENT):
+        if name in self.observed.written and (kind in _reads.STATUSES or state == _reads.ABSENT):
             return False
         if name.startswith(_reads.STORED):
             return self._present.stored.state(kind, name) != state
@@ -217,9 +217,13 @@ class Comparison:
         return is_own if has_changed is None else has_changed
 
     def _has_sent_file_changed(self, kind: str, name: str) -> bool:
+        if kind == _reads.ENTRIES and any(
+            posixpath.dirname(changed) == name.rstrip("/") for changed in self.uploads.changed
+        ):
+            return True
         # Searches for metadata list the top of the code.
         if (
-            kind == _reads.LISTING
+            kind in _reads.LISTINGS
             and name != _reads.CODE
             and name.rstrip("/") in self._changed_listings
         ):
@@ -266,7 +270,7 @@ def in_words(name: str, kind: str = _reads.CONTENT) -> str:
     if kind == _reads.VARIABLE:
         return "the environment" if name == _reads.ALL_VARIABLES else f"the variable {name}"
     path = name.removeprefix(_reads.CODE).removeprefix(_reads.UPLOAD)
-    starts = {_reads.LISTING: "the files in", _reads.WRITE: "the output"}
+    starts = {**dict.fromkeys(_reads.LISTINGS, "the files in"), _reads.WRITE: "the output"}
     return f"{starts.get(kind, 'the file' if name.startswith(_reads.CODE) else 'the input')} {path}"
 
 

@@ -32,6 +32,9 @@ _UNSEEN_EVENTS = {
     "sqlite3.connect": Read(_reads.UNSEEN, "what sqlite3 reads", _reads.READS_FILES),
 }
 
+# The functions of the standard library that show their caller a file's times.
+_GIVE_TIMES = ("stat", "lstat", "getmtime", "getctime")
+
 _PACKAGE = os.path.dirname(os.path.dirname(__file__)) + os.sep
 
 
@@ -52,13 +55,18 @@ def is_ours(frame: types.FrameType) -> bool:
     return frame.f_code.co_filename.startswith(_PACKAGE)
 
 
-def _is_users(frame: types.FrameType) -> bool:
+def is_users(frame: types.FrameType) -> bool:
     return _modules.is_users(str(frame.f_globals.get("__name__")))
+
+
+def is_standard(frame: types.FrameType) -> bool:
+    file = frame.f_code.co_filename
+    return file.startswith("<frozen") or (_modules.is_installed(file) and "-packages/" not in file)
 
 
 def _imports_library(caller: types.FrameType) -> bool:
     return any(
-        frame.f_code.co_name == "<module>" and not _is_users(frame) for frame in stack(caller)
+        frame.f_code.co_name == "<module>" and not is_users(frame) for frame in stack(caller)
     )
 
 
@@ -72,7 +80,7 @@ class Hooks:
         handlers: dict[str, Callable[..., None]] = {
             "open": self._on_open,
             "os.listdir": self._on_listing,
-            "os.scandir": self._on_listing,
+            "os.scandir": self._on_scan,
             "os.mkdir": lambda caller, path, *_: self._on_path(_reads.WRITE, caller, path),
             "os.rename": lambda caller, _, path, *__: self._on_path(_reads.WRITE, caller, path),
             "import": self._on_import,
@@ -87,7 +95,7 @@ class Hooks:
 
         sys.addaudithook(audit)
         # Python has no events for these.
-        for name in ("stat", "lstat", "access"):
+        for name in ("stat", "lstat", "access", "readlink"):
             self._wrap_status(name)
         variables: Any = type(os.environ)
         variables.__getitem__ = self._wrapped(variables.__getitem__, self._on_variable)
@@ -122,7 +130,7 @@ class Hooks:
         import pathlib
 
         original = getattr(os, name)
-        wrapper = self._wrapped(original, functools.partial(self._on_path, _reads.STATUS))
+        wrapper = self._wrapped(original, functools.partial(self._on_status, name))
         wrapper.__module__ = "os"
         setattr(os, name, wrapper)
         for able in (
@@ -144,6 +152,18 @@ class Hooks:
             absolute = os.path.realpath(path) if ".." in path else os.path.abspath(path)
             self._listener.on_path(kind, absolute, caller)
 
+    def _on_status(self, function: str, caller: types.FrameType, *arguments: object) -> None:
+        asker = caller
+        while asker.f_back and is_standard(asker):
+            function = asker.f_code.co_name
+            asker = asker.f_back
+        has_times = function in _GIVE_TIMES and is_users(asker)
+        self._on_path(_reads.TIMES if has_times else _reads.STATUS, caller, *arguments)
+
+    def _on_scan(self, caller: types.FrameType, path: Any) -> None:
+        # An entry gives its file's status without an event. `glob` and `os.walk` take only the names.
+        self._on_listing(caller, path, _reads.LISTING if is_standard(caller) else _reads.ENTRIES)
+
     def _on_open(self, caller: types.FrameType, path: Any, mode: object, flags: int) -> None:
         if isinstance(path, str) and "/__pycache__/" in path:
             # Bytecode stands for its source.
@@ -155,9 +175,9 @@ class Hooks:
         if flags & os.O_ACCMODE != os.O_RDONLY:
             self._on_path(_reads.APPEND if flags & os.O_APPEND else _reads.WRITE, caller, path)
 
-    def _on_listing(self, caller: types.FrameType, path: Any) -> None:
+    def _on_listing(self, caller: types.FrameType, path: Any, kind: str = _reads.LISTING) -> None:
         if "importlib._bootstrap" not in caller.f_code.co_filename:
-            self._on_path(_reads.LISTING, caller, "." if path is None else path)
+            self._on_path(kind, caller, "." if path is None else path)
 
     def _on_import(self, caller: types.FrameType, name: str, file: str | None, *_: object) -> None:
         package, _dot, inner = name.partition(".")
@@ -188,9 +208,7 @@ class Hooks:
                 return
             reader = reader.f_back
         if not is_ours(reader) and isinstance(name, (str, bytes)):
-            self._listener.share(
-                Read(_reads.VARIABLE, os.fsdecode(name), "own" * _is_users(reader))
-            )
+            self._listener.share(Read(_reads.VARIABLE, os.fsdecode(name), "own" * is_users(reader)))
 
     def _on_all_variables(self, caller: types.FrameType, _: object) -> None:
         if not _imports_library(caller):

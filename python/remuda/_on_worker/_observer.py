@@ -14,13 +14,18 @@ from typing import Any
 from .. import _once, _reads, _task
 from .._packing import _modules
 from .._reads import Link, Read
-from ._hooks import Hooks, is_ours, stack
+from ._first_reads import FirstReads
+from ._hooks import Hooks, is_ours, is_standard, stack
 from ._kept_state import KeptState
 from ._parcels import PACKED_BYTES, RESULT, Outcome
 from ._script import Script
 
 _NO_DATA = ("/proc/", "/sys/", "/dev/")
 _WRITES = (_reads.WRITE, _reads.APPEND)
+
+_BOOKKEEPERS = frozenset(
+    "asyncio concurrent logging multiprocessing subprocess tempfile threading warnings".split()  # noqa: SIM905
+)
 
 # What these load outlasts the call, as does what a module loads.
 _LOADERS = (Script.__init__.__code__, _once.Built.__init__.__code__)
@@ -38,7 +43,11 @@ class Observer:
         self._unlinked: list[Read] = []
         self._links: dict[str, Link] = {}
         self._unsent: dict[str, Link] = {}
+        # The link of all shared reads, and the one that also has those in doubt.
+        self._shared_link = ""
         self._link = ""
+        self._first_reads = FirstReads()
+        self._in_doubt: list[Read] = []
         # The reads of the current call by their kinds and names, and those of them that loaders have made.
         self._current: dict[tuple[str, str], Read] = {}
         self._loaded: set[tuple[str, str]] = set()
@@ -56,6 +65,7 @@ class Observer:
 
     def begin_job(self) -> None:
         self._unsent = dict(self._links)
+        self._first_reads.begin_job()
 
     def add_root(self, folder: str, prefix: str) -> None:
         if self._roots.get(folder) != prefix:
@@ -78,7 +88,7 @@ class Observer:
         name = self._name_of(path)
         if not name or (_reads.WRITE, name) in self._current:
             return
-        if kind == _reads.STATUS and path in self._above_roots:
+        if kind in _reads.STATUSES and path in self._above_roots:
             return
         known = self._current.get((kind, name))
         if known and known.state == _reads.ABSENT:
@@ -95,6 +105,8 @@ class Observer:
     def add(self, read: Read, caller: types.FrameType) -> None:
         key = read.kind, read.name
         self._current.setdefault(key, read)
+        if read.kind == _reads.CONTENT or read.kind in _reads.LISTINGS:
+            self._first_reads.note(read, caller)
         if read.kind not in _WRITES and key not in self._loaded and self._is_loading(caller):
             self._loaded.add(key)
 
@@ -120,20 +132,22 @@ class Observer:
         lowest = max((at for at, frame in enumerate(frames) if is_ours(frame)), default=len(frames))
         return kept.watch([frame for frame in frames[:lowest] if _may_keep(frame)])
 
-    def end_call(self, outcome: Outcome) -> Outcome:
-        own = self._take_reads() if self._current or self._unlinked else []
+    def end_call(self, outcome: Outcome, item: bytes) -> Outcome:
+        own = self._take_reads(item) if self._current or self._unlinked else []
         return self._with_reads(outcome, self._link, own)
 
-    def end_batch(self, outcomes: list[Outcome], rows: Sequence[Sequence[Any]]) -> list[Outcome]:
+    def end_batch(
+        self, outcomes: list[Outcome], rows: Sequence[Sequence[Any]], items: bytes
+    ) -> list[Outcome]:
         """A file that rows name counts for those rows, and any other for all."""
         by_name: dict[str, list[Read]] = {}
-        for read in self._take_reads():
+        for read in self._take_reads(items):
             by_name.setdefault(read.name, []).append(read)
         if not by_name:
             return [self._with_reads(outcome, self._link, []) for outcome in outcomes]
         named = [self._names_in(row) & by_name.keys() for row in rows]
         common = sorted(set(by_name).difference(*named))
-        link = self._new_link([read for name in common for read in by_name[name]])
+        link = self._new_link(self._link, [read for name in common for read in by_name[name]])
         return [
             self._with_reads(outcome, link, [read for name in names for read in by_name[name]])
             for outcome, names in zip(outcomes, named)
@@ -143,7 +157,7 @@ class Observer:
         paths = (value for value in row if isinstance(value, (str, pathlib.PurePath)))
         return {self._name_of(os.path.abspath(path)) for path in paths}
 
-    def _take_reads(self) -> list[Read]:
+    def _take_reads(self, item: bytes) -> list[Read]:
         """Ends a call, and returns the reads that count only for it."""
         self._hooks.busy.add(threading.get_ident())
         current, self._current = self._current, {}
@@ -159,16 +173,30 @@ class Observer:
                 own.append(settled)
         self._loaded.clear()
         self._kept = None
-        if self._unlinked:
-            unlinked, self._unlinked = self._unlinked, []
-            self._link = self._new_link(unlinked)
-            self._links[self._link] = self._unsent[self._link]
+        self._first_reads.end_call(own, item)
+        self._renew_links()
         self._hooks.busy.discard(threading.get_ident())
         return own
 
+    def _renew_links(self) -> None:
+        in_doubt = self._first_reads.in_doubt()
+        if not self._unlinked and in_doubt == self._in_doubt:
+            return
+        if self._unlinked:
+            unlinked, self._unlinked = self._unlinked, []
+            self._shared_link = self._lasting_link(unlinked)
+        self._in_doubt = in_doubt
+        self._link = self._lasting_link(in_doubt) if in_doubt else self._shared_link
+
+    def _lasting_link(self, reads: list[Read]) -> str:
+        """Later jobs of this interpreter get it too."""
+        name = self._new_link(self._shared_link, reads)
+        self._links[name] = self._unsent[name]
+        return name
+
     def _settled(self, read: Read, is_written: bool) -> Read | None:
         """Returns None for a temporary file, and for a look at the place of an output."""
-        if is_written and (read.kind == _reads.STATUS or read.state == _reads.ABSENT):
+        if is_written and (read.kind in _reads.STATUSES or read.state == _reads.ABSENT):
             return None
         if not read.name.startswith(os.sep):
             return read
@@ -177,8 +205,8 @@ class Observer:
             return None if state == _reads.ABSENT else read._replace(state=state)
         return read if read.state == _reads.ABSENT or os.path.exists(read.name) else None
 
-    def _new_link(self, reads: list[Read]) -> str:
-        link = self._link, sorted(reads)
+    def _new_link(self, before: str, reads: list[Read]) -> str:
+        link = before, sorted(reads)
         name = _reads.digest(json.dumps(link).encode())
         self._unsent[name] = link
         return name
@@ -186,6 +214,7 @@ class Observer:
     def _with_reads(self, outcome: Outcome, link: str, own: list[Read]) -> Outcome:
         if not isinstance(outcome, bytes) and outcome[0]:
             return outcome
+        self._first_reads.note_success()
         reads = link.encode()
         if own or self._unsent:
             reads += json.dumps([own, self._unsent], separators=(",", ":")).encode()
@@ -201,12 +230,9 @@ class Observer:
 
 
 def _may_keep(frame: types.FrameType) -> bool:
-    """False for Remuda and the standard library, whose counters and caches hold no data."""
-    file = frame.f_code.co_filename
-    is_standard = file.startswith("<frozen") or (
-        _modules.is_installed(file) and "-packages/" not in file
-    )
-    return not (is_standard or is_ours(frame))
+    """False for Remuda, and for the parts of the standard library whose counters and tables hold no data."""
+    package = str(frame.f_globals.get("__name__")).partition(".")[0]
+    return not (is_ours(frame) or (package in _BOOKKEEPERS and is_standard(frame)))
 
 
 def _real_path(path: str) -> str:

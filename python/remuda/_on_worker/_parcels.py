@@ -28,6 +28,8 @@ Outcome = Union[bytes, tuple[bool, dict[str, Any]]]
 # function or None, arguments, results of futures or None).
 PICKLE, STORED, CALL = b"\x80SC"
 
+# The tree of all outputs, if a call has very many. See `TREE_OUTPUT` in `proto/src/segment.rs`.
+TREE = "stdout/outputs"
 RESULT, ERROR, WARNINGS = "result.pickle", "error.pickle", "result.pickle.warnings"
 
 # A larger result, and a larger buffer in a result, is a file of its own.
@@ -124,7 +126,7 @@ def is_remudas(output: str) -> bool:
     """True for the name of an output that the runner has written."""
     ending = output.removeprefix(RESULT + ".")
     is_further = ending != output and (ending.isdigit() or ending in ("warnings", "reads"))
-    return is_further or output in (RESULT, ERROR)
+    return is_further or output in (RESULT, ERROR, TREE)
 
 
 def outputs_at(files: dict[str, Any], name: str) -> dict[str, Any]:

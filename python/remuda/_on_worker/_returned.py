@@ -21,6 +21,22 @@ def _inbox(agent: _task.Agent) -> pathlib.Path:
     return pathlib.Path(agent.progress).with_name("arguments")
 
 
+def _replace_links(top: pathlib.Path) -> None:
+    """Makes each link a copy of its target, which the next stage may not have."""
+    for path in [top] if top.is_symlink() else [it for it in top.rglob("*") if it.is_symlink()]:
+        target = pathlib.Path(os.path.realpath(path))
+        if target.exists() and not path.is_relative_to(target):
+            path.unlink()
+            _copy(target, path)
+
+
+def _copy(source: pathlib.Path, to: pathlib.Path) -> None:
+    if source.is_dir():
+        shutil.copytree(source, to, dirs_exist_ok=True, copy_function=shutil.copyfile)
+    else:
+        shutil.copyfile(source, to)
+
+
 class OutputPickler(ResultPickler):
     """Pickles the result of a call."""
 
@@ -41,7 +57,9 @@ class OutputPickler(ResultPickler):
         path = pathlib.Path(os.path.abspath(value))
         if path.is_relative_to(_inbox(self._agent)) and path.exists():
             path = self._passed_on(path)
-        if path.is_relative_to(self._outputs) and path.exists():
+        is_stream = path in (self._outputs / "stdout", self._outputs / "stderr")
+        if path.is_relative_to(self._outputs) and path.exists() and not is_stream:
+            _replace_links(path)
             self._named.append(path)
             return _rebuild.returned_path, (str(value), None, str(path.relative_to(self._outputs)))
         for root in (value, *value.parents):
@@ -57,10 +75,7 @@ class OutputPickler(ResultPickler):
         if output.exists():
             output = self._outputs / inside
         output.parent.mkdir(parents=True, exist_ok=True)
-        if argument.is_dir():
-            shutil.copytree(argument, output, dirs_exist_ok=True, copy_function=shutil.copyfile)
-        else:
-            shutil.copyfile(argument, output)
+        _copy(argument, output)
         return output
 
     def named_files(self) -> dict[str, bytes]:
@@ -76,6 +91,7 @@ class Inbox:
         self._agent = agent
         self._folder = _inbox(agent) / name
         self._files = files
+        self._tree = files.get(_parcels.TREE)
         # By their identities, the paths in the result, each with the function that makes it valid.
         self._paths: dict[int, tuple[pathlib.Path, Callable[[], object]]] = {}
 
@@ -111,5 +127,7 @@ class Inbox:
             path.unlink(missing_ok=True)
             if isinstance(content, bytes):
                 path.write_bytes(content)
+            elif self._tree:
+                path.symlink_to(_parcels.path_of((*self._tree[:2], True), inside))
             else:
                 path.symlink_to(_parcels.path_of(content, ""))

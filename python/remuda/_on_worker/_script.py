@@ -221,6 +221,9 @@ def awaited(value: Any) -> Any:
 
     if _loop is None or _loop.is_closed():
         _loop = asyncio.new_event_loop()
+    if _loop.is_running():
+        value.close()
+        raise TypeError("once() cannot await its factory inside an async function: use a plain one")
     before = asyncio.all_tasks(_loop)
     try:
         return _loop.run_until_complete(value)

@@ -5,7 +5,8 @@ use std::ops::Range;
 use client::{Client, ClientError, Results, output_length};
 use proto::description::RESULT_OUTPUT;
 use proto::ids::JobId;
-use proto::segment::{Output, OutputContent};
+use proto::segment::{Output, OutputContent, TREE_OUTPUT};
+use proto::status::OutputKind;
 use proto::time::Duration;
 
 use super::wire;
@@ -53,7 +54,10 @@ pub(super) fn fetch(
                 .next_if(|written| written.task_index == task)
                 .map(|written| written.outputs);
             let mut outputs = outputs.unwrap_or_default();
+            // A call gets thousands of files much faster through their tree than one by one.
+            let tree = outputs.iter().find(|output| output.name == TREE_OUTPUT).cloned();
             context.client.expand(&mut outputs).map_err(|error| failed(&error))?;
+            outputs.extend(tree.map(|tree| Output { kind: OutputKind::File, ..tree }));
             let has_fetched =
                 pack(&context.client, &mut outputs).map_err(|error| failed(&error))?;
             wire::add_outputs(&mut reply, &outputs);

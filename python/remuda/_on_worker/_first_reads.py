@@ -1,0 +1,53 @@
+"""Finds loaders by what they do: only a job's first call in an interpreter reads at that place in the code.
+
+`_kept_state.py` sees most caches, but none in compiled code, in an array or in a variable.
+"""
+
+from __future__ import annotations
+
+import os
+import types
+
+from .._reads import Read
+from ._hooks import is_users, stack
+
+# The positions in the user's functions that have led to a read.
+Place = tuple[tuple[str, int, int], ...]
+
+
+class FirstReads:
+    def __init__(self) -> None:
+        self._is_first = True
+        # The reads of first calls, at the places that no later call has come to.
+        self._unrepeated: dict[Place, set[Read]] = {}
+        # The kinds and names that the current call has read at each place.
+        self._current: dict[Place, set[tuple[str, str]]] = {}
+
+    def begin_job(self) -> None:
+        self._is_first = True
+
+    def note(self, read: Read, caller: types.FrameType) -> None:
+        if self._is_first or self._unrepeated:
+            place = tuple(
+                (frame.f_code.co_filename, frame.f_code.co_firstlineno, frame.f_lasti)
+                for frame in filter(is_users, stack(caller))
+            )
+            self._current.setdefault(place, set()).add((read.kind, read.name))
+
+    def end_call(self, own: list[Read], item: bytes) -> None:
+        """`item` is the pickle of the call's arguments. A file that they name is no common one."""
+        by_key = {(read.kind, read.name): read for read in own}
+        for place, keys in self._current.items():
+            self._unrepeated.pop(place, None)
+            reads = {by_key[key] for key in keys & by_key.keys()} if self._is_first else ()
+            if reads := {it for it in reads if os.fsencode(os.path.basename(it.name)) not in item}:
+                self._unrepeated[place] = reads
+        self._current.clear()
+
+    def note_success(self) -> None:
+        """A call that has failed may not have come to the loader."""
+        self._is_first = False
+
+    def in_doubt(self) -> list[Read]:
+        """Returns the reads that the last call may have used without making them."""
+        return sorted(set[Read]().union(*self._unrepeated.values()))
