@@ -127,7 +127,7 @@ test-libraries: setup-tests ## run the tests of joblib, fsspec and CPython, and 
 	@[ -d target/libraries ] || .venv/bin/python -m venv target/libraries
 	@timeout 3600 target/libraries/bin/pip install --quiet --disable-pip-version-check -r python/requirements-libraries.txt
 	@VENV=$(CURDIR)/target/libraries timeout $(TEST_TIMEOUT) scripts/test-python --slow --timeout 600 -rsf \
-	  tests/{library,joblib}_checks.py tests/test_{executor,fsspec}.py $(TESTS)
+	  tests/{library,joblib,embedding}_checks.py tests/test_{executor,fsspec}.py $(TESTS)
 
 test-remote: setup-tests ## check S3, images and conda; needs root, minio, weed, a newer rclone than Debian 12's, docker-registry, skopeo, umoci, apptainer, unsquashfs and micromamba
 	@timeout $(BUILD_TIMEOUT) $(build_program)

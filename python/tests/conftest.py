@@ -125,11 +125,13 @@ def apart(own_surroundings):
         contextlib.closing(Scripts(site.folder, address)) as scripts,
     ):
         site.start_cluster("--workers 0 --tcp 7000")
+        scripts.workers = []
         for name in ("one", "two"):
             worker = site.start(f"""exec unshare --mount --uts sh -ec 'hostname {name}
                 mount -t tmpfs none $HOME; mount -t tmpfs none /dev/shm; cd /
                 export TMPDIR=$HOME REMUDA_WORKER_SLOTS=2 REMUDA_WORKER_USER=root REMUDA_NODE_MACHINE={name}
                 exec remuda serve worker --cluster {address}' 2>{name}.log""")
+            scripts.workers.append(worker)
             site.callback(worker.wait, 30)
             site.callback(worker.terminate)
         site.run(

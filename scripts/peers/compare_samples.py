@@ -1,5 +1,5 @@
 """Measures second runs and flows, beside Snakemake, joblib and HyperQueue. `make compare` runs it,
-also for the cases of `compare_pipeline.py`.
+also for the cases of the other `compare_*.py` that it imports.
 
 usage: compare_samples.py [CASE...]
 """
@@ -21,8 +21,9 @@ import time
 import urllib.request
 
 import compare_flows
+import compare_models
 import compare_pipeline
-from measuring import CPUS, cluster, run, run_snakemake
+from measuring import CPUS, cluster, peak_mib, run, run_snakemake
 
 JOBS = """
 [[job]]
@@ -186,22 +187,14 @@ def slow_samples() -> None:
 
 
 def long_stages() -> None:
-    def peak_mib(pid: int) -> float:
-        return (
-            int(pathlib.Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0])
-            / 1024
-        )
-
     with cluster(CPUS):
-        nodes = json.loads(run("remuda", "dev", "status", "--json", "--dir", "cluster").stdout)
-        (master,) = (it["pid"] for it in nodes if it["tier"] == "master")
         run("remuda", "submit", "--noop", "--array", "1-1000", "--wait")
-        before, start = peak_mib(master), time.perf_counter()
+        before, start = peak_mib("master"), time.perf_counter()
         job = run("remuda", "submit", "--noop", "--array", "1-10000000").stdout.strip()
         for _ in range(2):
             job = run("remuda", "submit", "--noop", "--after-each", job).stdout.strip()
         run("remuda", "wait", job)
-        seconds, growth = time.perf_counter() - start, peak_mib(master) - before
+        seconds, growth = time.perf_counter() - start, peak_mib("master") - before
     print(
         f"Three stages of 10^7 empty tasks: {seconds:.0f} s; the master's peak grew by {growth:.1f} MiB"
     )
@@ -213,6 +206,8 @@ CASES = {
     "many-samples": lambda: one_more_sample(100_000, False),
     "flow": lambda: compare_flows.one_more_lane(1_000, True),
     "large-flow": lambda: compare_flows.one_more_lane(10_000, False),
+    "embedding": compare_models.embedding,
+    "batches": compare_models.batches,
     "objects": one_changed_object,
     "items": one_more_item,
     "slow": slow_samples,

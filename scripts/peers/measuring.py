@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import pathlib
 import subprocess
@@ -52,3 +53,11 @@ def cluster(slots: int) -> Iterator[remuda.LocalCluster]:
         os.environ["REMUDA_CLUSTER"] = started.address
         yield started
         os.chdir("/")
+
+
+def peak_mib(tier: str) -> float:
+    """Returns the peak memory so far of that cluster's node."""
+    nodes = json.loads(run("remuda", "dev", "status", "--json", "--dir", "cluster").stdout)
+    (process,) = (node["pid"] for node in nodes if node["tier"] == tier)
+    status = pathlib.Path(f"/proc/{process}/status").read_text()
+    return int(status.split("VmHWM:")[1].split()[0]) / 1024

@@ -1,0 +1,99 @@
+"""Measures `examples/embed` beside a process pool, and batches beside single calls."""
+
+from __future__ import annotations
+
+import importlib
+import pathlib
+import random
+import statistics
+import time
+from collections.abc import Callable
+from typing import Any
+
+from measuring import CPUS, cluster, peak_mib, run
+
+import remuda
+
+RUNS = 3
+TEXTS = 20_000
+FILES = 10
+
+EXAMPLE = (pathlib.Path(__file__).parents[2] / "examples/embed/embed.py").read_text()
+
+# The example's class, in one process with one thread for each CPU.
+POOL = f"""{EXAMPLE.partition("client =")[0]}
+import functools, glob, multiprocessing
+options = onnxruntime.SessionOptions()
+options.intra_op_num_threads = 1
+onnxruntime.InferenceSession = functools.partial(onnxruntime.InferenceSession, sess_options=options)
+load = functools.cache(Embedder)
+def embed(texts):
+    return load(folder)(texts)
+texts = pyarrow.parquet.read_table(sorted(glob.glob("corpus/*.parquet")))["text"].to_pylist()
+with multiprocessing.get_context("fork").Pool({CPUS}) as pool:
+    batches = pool.imap(embed, [texts[start : start + 64] for start in range(0, len(texts), 64)])
+    rows = [row for batch in batches for row in batch]
+pyarrow.parquet.write_table(pyarrow.Table.from_pylist(rows), "peer.parquet")
+"""
+
+
+def write_corpus() -> None:
+    """Writes texts of 5 to 20 words."""
+    arrow = importlib.import_module("pyarrow")
+    parquet = importlib.import_module("pyarrow.parquet")
+    words = ["herd", "ranch", "horse", "the", "river", "crosses", "at", "dawn", "and", "rests"]
+    generator = random.Random(1)
+    pathlib.Path("corpus").mkdir()
+    for number in range(FILES):
+        lengths = [generator.randint(5, 20) for _ in range(TEXTS // FILES)]
+        texts = [" ".join(generator.choices(words, k=length)) for length in lengths]
+        parquet.write_table(arrow.table({"text": texts}), f"corpus/{number}.parquet")
+
+
+def read_vectors(path: str) -> Any:
+    table = importlib.import_module("pyarrow.parquet").read_table(path)
+    return table["vector"].combine_chunks().flatten().to_numpy()
+
+
+def embedding() -> None:
+    own = []
+    peer = []
+    for _ in range(RUNS):
+        # In a new cluster, nothing is reused, and the model has to be uploaded.
+        with cluster(CPUS):
+            write_corpus()
+            own.append(run("python", "-c", EXAMPLE).seconds)
+            peer.append(run("python", "-c", POOL).seconds)
+            assert abs(read_vectors("vectors.parquet") - read_vectors("peer.parquet")).max() < 1e-4
+    print(f"The embedding of {TEXTS:,} texts:")
+    for name, seconds in (("Remuda", own), ("a process pool", peer)):
+        print(
+            f"  {name}: {statistics.median(seconds):.1f} s ({min(seconds):.1f} to {max(seconds):.1f})"
+        )
+
+
+def rows_per_second(client: remuda.Client, function: Callable[[Any], Any], count: int) -> float:
+    start = time.perf_counter()
+    results = list(client.map(function, range(count)))
+    seconds = time.perf_counter() - start
+    assert results == list(range(count))
+    return count / seconds
+
+
+def batches() -> None:
+    count = 10**6
+    with cluster(CPUS) as started:
+        batched = started.client.options(batch=1_000)
+        for rows in (count // 10, count, 10 * count):
+            rows_per_second(batched, lambda items: items, rows)
+            print(
+                f"After {rows:,} rows in batches, the worker's peak is {peak_mib('worker'):.0f} MiB"
+            )
+        singly = []
+        together = []
+        for _ in range(RUNS):
+            singly.append(rows_per_second(started.client, lambda item: item, count))
+            together.append(rows_per_second(batched, lambda items: items, count))
+    print(f"{count:,} rows through an empty function, with their results:")
+    for name, rates in (("singly", singly), ("batch=1000", together)):
+        print(f"  {name}: {statistics.median(rates):,.0f} per second")
