@@ -148,6 +148,8 @@ pub struct Skip {
     pub step: String,
     pub row: String,
     pub reason: String,
+    /// True if the task has run, and a list of its inputs lacks that row.
+    pub is_of_list: bool,
 }
 
 impl<T> Part<T> {

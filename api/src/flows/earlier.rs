@@ -95,9 +95,15 @@ pub(super) fn read_earlier(
     let mut earlier = EarlierTasks::new(client::new_job_id()?.0, lost);
     let mut jobs = BTreeMap::new();
     let mut seen = BTreeSet::new();
-    for step in
-        history.runs.iter().flat_map(|run| &run.steps).filter(|step| seen.insert(step.tasks))
-    {
+    let mut renewed = BTreeSet::new();
+    for step in history.runs.iter().flat_map(|run| &run.steps) {
+        if renewed.contains(&step.name) {
+            continue;
+        }
+        renewed.extend(step.is_fresh.then_some(&step.name));
+        if !seen.insert(step.tasks) {
+            continue;
+        }
         let terms = Arc::new(StepTerms {
             is_temporary: step.is_temporary,
             skip_codes: step.skip_codes.clone(),

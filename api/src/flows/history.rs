@@ -56,6 +56,8 @@ pub(super) struct RunStep {
     /// Those with its tasks. All but one are of earlier runs, whose unfinished tasks it has kept.
     pub(super) jobs: Vec<JobId>,
     pub(super) is_temporary: bool,
+    /// True if `--fresh` has named it. That ends its older results, also of rows that this run lacks.
+    pub(super) is_fresh: bool,
     pub(super) may_skip: bool,
     pub(super) skip_codes: Vec<i32>,
     pub(super) has_pieces: bool,

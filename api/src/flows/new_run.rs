@@ -81,7 +81,7 @@ impl<'a> NewRun<'a> {
 
     fn job(&self, position: usize, job: JobId, rows: &[usize]) -> Result<StepJob> {
         let step = &self.planner.graph.steps[position];
-        let titles = self.planner.parts.title_columns(&step.table);
+        let titles = self.planner.parts.title_columns(step);
         let mut plan =
             StepPlan { name: step.spec.name.clone(), rules: step.rules(), tasks: Vec::new() };
         let mut reused = Vec::new();
@@ -209,7 +209,7 @@ impl<'a> NewRun<'a> {
 
     pub(super) fn record(&self, position: usize) -> Result<RunStep> {
         let step = &self.planner.graph.steps[position];
-        let titles = self.planner.parts.title_columns(&step.table);
+        let titles = self.planner.parts.title_columns(step);
         let fetched = BTreeSet::from_iter(
             step.gets.iter().flat_map(|get| names(&get.pattern).chain(names(&get.path))),
         );
@@ -229,6 +229,7 @@ impl<'a> NewRun<'a> {
             name: step.spec.name.clone(),
             jobs: self.jobs_of(position).into_iter().collect(),
             is_temporary: step.spec.is_temporary,
+            is_fresh: self.planner.fresh.contains(&step.spec.name),
             may_skip: step.may_skip,
             skip_codes: step.spec.skip_codes.clone(),
             has_pieces: step.piece(0).is_some(),

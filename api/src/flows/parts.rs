@@ -1,6 +1,6 @@
 //! Says for each task which tasks and files it reads, and in which folders it sees them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use node::placeholders::{Values, fill, names};
 use proto::flow::{Content, InputKind, Part, StoredFile};
@@ -21,7 +21,7 @@ pub(super) struct TaskRef {
 pub(super) type FindFile<'a> = &'a mut dyn FnMut(&str, bool) -> Result<Vec<StoredFile>>;
 
 /// The columns of each sheet, by the name of its file.
-pub(super) type Headers = BTreeMap<String, BTreeSet<String>>;
+pub(super) type Headers = BTreeMap<String, Vec<String>>;
 
 /// How well a column names a row. Folders are named so, and a new column should not rename them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,10 +35,14 @@ enum Rank {
     Added,
 }
 
+/// By the names of the columns, in lower case.
+type Ranks = BTreeMap<String, Rank>;
+
 #[derive(Debug)]
 pub(super) struct Parts<'a> {
     graph: &'a Graph,
-    ranks: BTreeMap<String, Rank>,
+    /// By the names of the steps.
+    ranks: BTreeMap<&'a str, Ranks>,
     /// Those of the earliest run since which no column was removed.
     pub(super) first_headers: Headers,
 }
@@ -52,72 +56,64 @@ struct Wish<'a> {
 
 impl<'a> Parts<'a> {
     pub(super) fn of(graph: &'a Graph, earlier: &Headers) -> Parts<'a> {
-        let mut ranks = BTreeMap::from([("path".to_owned(), Rank::Path)]);
-        let mut set = |name: &str, rank: Rank| {
-            let known = ranks.entry(name.to_lowercase()).or_insert(rank);
-            *known = rank.min(*known);
-        };
+        let mut ranks = BTreeMap::<&str, Ranks>::new();
         for step in &graph.steps {
-            step.used.iter().for_each(|name| set(name, Rank::Used));
-            for column in step.table.positions(Role::Key).map(|column| &step.table.columns[column])
-            {
-                if step.groups.is_some()
-                    || column.origin.is_empty()
-                    || column.origin.contains(&format!("{{{}}}", column.name))
-                {
-                    set(&column.name, Rank::Identity);
-                }
-            }
-            for input in &step.inputs {
-                let InputSource::File(text) = &input.source else { continue };
-                // In `reads/{sample}.fq`, the column is a name. In `{reads}`, it is a path.
-                for name in names(text) {
-                    let is_whole = text.ends_with(&format!("{{{name}}}"))
-                        || text.starts_with(&format!("{{{name}}}/"));
-                    set(name, if is_whole { Rank::Path } else { Rank::Used });
-                }
-            }
+            let inherited =
+                step.parent.map(|parent| ranks[&*graph.steps[parent].spec.name].clone());
+            ranks.insert(&step.spec.name, ranks_in(step, inherited.unwrap_or_default()));
         }
         Parts { graph, ranks, first_headers: first_headers(graph, earlier) }
     }
 
-    fn rank(&self, column: &Column) -> Rank {
+    /// Also returns the column's place in its first header, so that moving columns renames nothing.
+    fn rank(&self, step: &Step, column: &Column) -> (Rank, Option<usize>) {
         let name = column.name.to_lowercase();
-        match self.ranks.get(&name) {
-            None if !self.first_headers[sheet_of(column)].contains(&column.name) => Rank::Added,
+        let place =
+            self.first_headers[sheet_of(column)].iter().position(|first| *first == column.name);
+        let rank = match self.ranks[&*step.spec.name].get(&name) {
+            None if place.is_none() => Rank::Added,
             _ if name == "sample" || name == "id" => Rank::Identity,
             rank => rank.copied().unwrap_or(Rank::Unused),
-        }
+        };
+        (rank, place)
     }
 
     /// Returns the columns that tell some rows apart. A single row gets the best one.
     fn naming_columns(
         &self,
+        step: &Step,
         table: &Table,
         rows: &[usize],
         is_fixed: &dyn Fn(usize) -> bool,
     ) -> Vec<usize> {
-        let rank = |column: &usize| self.rank(&table.columns[*column]);
+        let rank = |column: &usize| self.rank(step, &table.columns[*column]);
         let mut candidates =
             Vec::from_iter(table.positions(Role::Key).filter(|column| !is_fixed(*column)));
         candidates.sort_by_key(rank);
         let mut chosen = table.naming_columns(rows, &candidates);
+        chosen.sort_by_key(|column| {
+            let column = &table.columns[*column];
+            let first = table.columns.iter().position(|other| other.origin == column.origin);
+            (first, self.rank(step, column).1.unwrap_or(usize::MAX))
+        });
         if chosen.is_empty() {
             // Within a group, an unused column more likely describes the group than its one member.
             let is_group = table.positions(Role::Key).any(is_fixed);
             let worst = if is_group { Rank::Used } else { Rank::Unused };
-            chosen.extend(candidates.first().filter(|column| rank(column) <= worst));
+            chosen.extend(candidates.first().filter(|column| rank(column).0 <= worst));
         }
         chosen
     }
 
-    pub(super) fn title_columns(&self, table: &Table) -> Vec<usize> {
-        self.naming_columns(table, &Vec::from_iter(0..table.rows.len()), &|_| false)
+    pub(super) fn title_columns(&self, step: &Step) -> Vec<usize> {
+        let rows = Vec::from_iter(0..step.table.rows.len());
+        self.naming_columns(step, &step.table, &rows, &|_| false)
     }
 
     /// Returns the folder for each row of a list.
     fn folders(
         &self,
+        step: &Step,
         table: &Table,
         rows: &[usize],
         is_fixed: &dyn Fn(usize) -> bool,
@@ -126,9 +122,9 @@ impl<'a> Parts<'a> {
         if asked.rule.kind != InputKind::List {
             return vec![String::new(); rows.len()];
         }
-        let columns = self.naming_columns(table, rows, is_fixed);
+        let columns = self.naming_columns(step, table, rows, is_fixed);
         if !columns.is_empty() {
-            let is_path = |column: &usize| self.rank(&table.columns[*column]) == Rank::Path;
+            let is_path = |column: &usize| self.rank(step, &table.columns[*column]).0 == Rank::Path;
             return table.labels(
                 rows,
                 &columns,
@@ -153,7 +149,7 @@ impl<'a> Parts<'a> {
             let mut wish = Wish { asked, find_file, found: Vec::new() };
             self.add(&mut wish, step, asked, row, "").and_then(|()| wish.check_count()).map_err(
                 |error| {
-                    let title = step.table.title(row, &self.title_columns(&step.table));
+                    let title = step.table.title(row, &self.title_columns(step));
                     let place =
                         format!("the input {:?} of {} {title}", asked.rule.name, step.spec.name);
                     step.spec.keys.locate(asked.key, error.within(place.trim_end()))
@@ -198,6 +194,7 @@ impl<'a> Parts<'a> {
         let mut members = step.members(row);
         members.truncate(if is_shared { 1 } else { usize::MAX });
         let folders = self.folders(
+            step,
             &step.base,
             &members,
             &|column| is_shared || is_key(&step.base.columns[column].name),
@@ -284,8 +281,13 @@ impl<'a> Parts<'a> {
         {
             folder = joined(&folder, &folder_name(value));
         }
-        let folders =
-            self.folders(&other.table, rows, &|column| source.join.fixes(column), wish.asked);
+        let folders = self.folders(
+            other,
+            &other.table,
+            rows,
+            &|column| source.join.fixes(column),
+            wish.asked,
+        );
         for (&other_row, own_folder) in rows.iter().zip(folders) {
             let folder = joined(&folder, &own_folder);
             if !other.spec.is_on {
@@ -368,6 +370,30 @@ fn replacement<'a>(
     }
 }
 
+/// Adds how a step uses its columns to the ranks of the step that gives it its rows. No other step counts,
+/// or a new one could rename the inputs of the others, and so make them run again.
+fn ranks_in(step: &Step, mut ranks: Ranks) -> Ranks {
+    let mut set = |name: &str, rank: Rank| {
+        let known = ranks.entry(name.to_lowercase()).or_insert(rank);
+        *known = rank.min(*known);
+    };
+    set("path", Rank::Path);
+    step.used.iter().for_each(|name| set(name, Rank::Used));
+    for column in step.table.positions(Role::Key).map(|column| &step.table.columns[column]) {
+        let is_captured = column.origin.contains(&format!("{{{}}}", column.name));
+        if step.groups.is_some() || column.origin.is_empty() || is_captured {
+            set(&column.name, Rank::Identity);
+        }
+    }
+    for input in &step.inputs {
+        let InputSource::File(text) = &input.source else { continue };
+        for name in names(text) {
+            set(name, if *text == format!("{{{name}}}") { Rank::Path } else { Rank::Used });
+        }
+    }
+    ranks
+}
+
 fn sheet_of(column: &Column) -> &str {
     column.origin.rsplit('/').next().unwrap_or_default()
 }
@@ -376,11 +402,16 @@ fn first_headers(graph: &Graph, earlier: &Headers) -> Headers {
     let mut headers = Headers::new();
     for step in &graph.steps {
         for column in step.base.columns.iter().chain(&step.table.columns) {
-            headers.entry(sheet_of(column).to_owned()).or_default().insert(column.name.clone());
+            let header = headers.entry(sheet_of(column).to_owned()).or_default();
+            if !header.contains(&column.name) {
+                header.push(column.name.clone());
+            }
         }
     }
     for (sheet, header) in &mut headers {
-        if let Some(first) = earlier.get(sheet).filter(|first| first.is_subset(header)) {
+        if let Some(first) =
+            earlier.get(sheet).filter(|first| first.iter().all(|name| header.contains(name)))
+        {
             header.clone_from(first);
         }
     }

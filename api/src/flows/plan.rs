@@ -34,10 +34,12 @@ impl Step {
         }
     }
 
-    pub(super) fn limits(&self) -> u128 {
-        Digest::of(BlockKind::Content, &flow::encode(&self.spec.template.settings.words()))
-            .file_id()
-            .0
+    /// Returns a digest of what is in no key, but decides how a waiting task will run.
+    pub(super) fn limits(&self, graph: &Graph) -> u128 {
+        let skipping = graph.steps.iter().filter(|step| step.spec.skips_failures);
+        let skipping = Vec::from_iter(skipping.map(|step| &step.spec.name));
+        let limits = (self.spec.template.settings.words(), self.rules(), skipping);
+        Digest::of(BlockKind::Content, &flow::encode(&limits)).file_id().0
     }
 
     pub(super) fn piece(&self, row: usize) -> Option<u32> {
@@ -116,7 +118,7 @@ impl Planner<'_> {
                 _ => None,
             });
             let shared = flow::encode(&(template, rules));
-            let titles = self.parts.title_columns(&step.table);
+            let titles = self.parts.title_columns(step);
             let mut new_tasks = Vec::new();
             for row in 0..step.table.rows.len() {
                 let mut inputs = self.inputs(step, row, |read| tasks[read.step][read.row].token)?;
@@ -140,7 +142,7 @@ impl Planner<'_> {
                     is_fresh,
                 ));
             }
-            tasks[position] = earlier.decide(&new_tasks, &terms, step.limits());
+            tasks[position] = earlier.decide(&new_tasks, &terms, step.limits(self.graph));
         }
         Ok(tasks)
     }

@@ -147,10 +147,10 @@ impl RunReader {
         let listed = BTreeSet::from_iter(
             findings.skipped.iter().map(|own| (own.step.clone(), own.row.clone())),
         );
-        for Skip { step, row, reason } in findings.inherited {
+        for Skip { step, row, reason, is_of_list } in findings.inherited {
             let is_dropped =
                 status.steps.iter().any(|found| found.name == step && found.is_dropped);
-            if is_dropped && !listed.contains(&(step.clone(), row.clone())) {
+            if (is_dropped || is_of_list) && !listed.contains(&(step.clone(), row.clone())) {
                 findings.skipped.push(FlowRow { step, row, reason, task: None });
             }
         }

@@ -246,7 +246,11 @@ impl CheckedFlow {
             Run { number: history.runs.first().map_or(1, |last| last.number + 1), steps };
         // An unchanged flow must not push earlier runs out.
         if history.runs.first().is_some_and(|last| last.jobs().eq(record.jobs())) {
-            record.number = history.runs.remove(0).number;
+            let last = history.runs.remove(0);
+            record.number = last.number;
+            for step in &mut record.steps {
+                step.is_fresh |= last.steps.iter().any(|old| old.name == step.name && old.is_fresh);
+            }
         }
         history.runs.insert(0, record);
         history.flow.clone_from(&self.project.flow);
@@ -255,7 +259,7 @@ impl CheckedFlow {
             let step = &self.graph.steps[*position];
             history.jobs.insert(
                 *job,
-                KnownJob { limits: step.limits(), is_temporary: step.spec.is_temporary },
+                KnownJob { limits: step.limits(&self.graph), is_temporary: step.spec.is_temporary },
             );
         }
         history.save(client, &name, round)?;
@@ -285,7 +289,7 @@ impl CheckedFlow {
 fn summary(planner: &Planner<'_>, tasks: &[Vec<StepTask>]) -> Vec<PlannedStep> {
     let mut all = Vec::new();
     for (step, tasks) in planner.graph.steps.iter().zip(tasks).filter(|(step, _)| step.spec.is_on) {
-        let titles = planner.parts.title_columns(&step.table);
+        let titles = planner.parts.title_columns(step);
         let is_dynamic = step.piece(0).is_some();
         let mut planned = PlannedStep {
             name: step.spec.name.clone(),

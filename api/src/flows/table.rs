@@ -196,7 +196,6 @@ impl Table {
                 chosen.insert(position, column);
             }
         }
-        chosen.sort_unstable();
         chosen
     }
 

@@ -8,10 +8,9 @@ use client::internal::Code;
 use client::{Client, Lineage, Notes, content_id, local_id, output_length};
 use node::logic::numbering::Numbering;
 use node::text::first_few;
-use proto::description::PlaceholderValues;
-use proto::description::Runtime;
+use proto::description::{PlaceholderValues, RESULT_OUTPUT, Runtime};
 use proto::ids::JobId;
-use proto::segment::Output;
+use proto::segment::{Output, OutputContent};
 use proto::status::{OutputKind, TaskState};
 use roaring::RoaringTreemap;
 
@@ -230,6 +229,12 @@ fn kind_of(name: &str, path: &Path) -> String {
     name.split(is_separator).filter(|word| !is_in_path(word)).collect()
 }
 
+/// Returns true for a task beyond the last row of a stage. See `python/remuda/_on_worker/_rows.py`.
+fn is_unused_call(outputs: &[Output]) -> bool {
+    matches!(outputs, [Output { name, content: OutputContent::Packed(result), .. }]
+        if name == RESULT_OUTPUT && result.ends_with(b"U"))
+}
+
 /// Returns a hidden path for a replaced file. Refusing to replace it would stop scripts that worked.
 fn aside(path: &Path) -> PathBuf {
     let mut name = std::ffi::OsString::from(".replaced-");
@@ -305,7 +310,9 @@ impl Fetch<'_> {
         let mut seen = RoaringTreemap::new();
         while let Some(task) = outputs.next_task()? {
             seen.insert(task.task_index);
-            visit_task(task.task_index, &task.outputs)?;
+            if !(self.is_of_calls && is_unused_call(&task.outputs)) {
+                visit_task(task.task_index, &task.outputs)?;
+            }
         }
         tasks
             .iter()

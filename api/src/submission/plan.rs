@@ -142,10 +142,12 @@ impl ResolvedCommand {
 
         let mut draft = check_complete(draft, extras, &pending, &self.dependencies)?;
         let mut empty_rows = Vec::new();
+        let mut names = Vec::new();
         for input in pending.values_mut() {
             if let PendingSource::Rows(rows) = &mut input.source {
                 rows.read_cells(command, &draft)?;
                 empty_rows.push(rows.empty_rows());
+                names.push(rows.name.clone());
             }
         }
         // One empty cell among several is an optional input.
@@ -155,8 +157,9 @@ impl ResolvedCommand {
             notes.push(
                 Code::MissingEntry,
                 [format!(
-                    "{} rows name no file at all, and run without one; the first is row {}",
+                    "{} rows name no file at all, and run without the input {}; the first is row {}",
                     without_files.len(),
+                    node::text::first_few(names),
                     first + 1
                 )],
             );

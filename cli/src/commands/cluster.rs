@@ -99,7 +99,8 @@ mod tests {
         let InitResult::Now(cluster) = initialize(Some(&config), false).unwrap() else {
             panic!("there was no cluster before");
         };
-        let refused = run(&Cluster::Init { config: Some(config), closed: false }).unwrap_err();
+        let refused =
+            run(&Cluster::Init { config: Some(config), closed: false }, |_| Ok(())).unwrap_err();
         assert!(refused.text().contains(&cluster.to_string()), "{refused:?}");
     }
 }

@@ -321,3 +321,39 @@ fn a_local_flow_waits_neither_for_a_stopped_run_nor_for_a_larger_machine() {
         "exit 1\n1\n1\n1\n",
     );
 }
+
+#[test]
+fn a_new_bound_and_a_new_skip_reach_the_tasks_that_wait() {
+    prints(
+        r#"step split "until [ -e $top/go ]; do sleep 0.1; done; for n in 1 2 3 4; do echo \$n >p\$n; done" 'output = "p*"'
+        step work 'grep -v 4 {file}' 'each-file = "job:split/p*"' 'up-to = 3'
+        step all 'cat {inputs:x}' 'input = "x=job:work/stdout"' 'get = "stdout=out"'
+        remuda submit --file f.toml; sed -i 's/up-to = 3/up-to = 5/' f.toml; remuda submit --file f.toml
+        sed -i '/up-to/a skip-on = 1' f.toml; remuda submit --file f.toml
+        touch $top/go; remuda wait --file f.toml; remuda get --file f.toml; xargs <out"#,
+        "1 2 3\n",
+    );
+}
+
+#[test]
+fn a_fresh_step_ends_the_results_of_absent_rows() {
+    prints(
+        r#"step one "cat $top/version" 'each-line = "list"'
+        step all 'cat {inputs:x}' 'input = "x=job:one/stdout"' 'get = "stdout=out"'
+        echo old >$top/version; seq 2 >list; flow
+        echo new >$top/version; seq 1 >list; flow --fresh one; flow; seq 2 >list; flow; xargs <out"#,
+        "new new\n",
+    );
+}
+
+#[test]
+fn another_step_or_order_of_columns_renames_no_input_and_a_gather_names_what_it_lacks() {
+    prints(
+        r#"printf 'sample,lane,cell\na,1,x\na,2,y\nb,1,x\n' >s.csv
+        step make 'if [ {sample} = a ]; then echo >f; fi' 'table = "s.csv"' 'optional-output = "f"'
+        step merge 'echo {inputs:x}' 'rows = "make"' 'group-by = "sample"' 'input = "x=job:make/stdout"'
+        step all 'cat {inputs:x}' 'input = "x=job:make/f"'; flow; grep -c 'b_1.*there is no f' said
+        step look 'echo {cell}' 'rows = "make"'; awk -F, -v OFS=, '{ print $3, $2, $1 }' s.csv >t; mv t s.csv; new"#,
+        "1\nlook: 3 to run\n",
+    );
+}

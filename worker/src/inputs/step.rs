@@ -9,8 +9,8 @@ use client::{Client, ClientError, ResultReader};
 use node::placeholders::{Values, capture, fill_pattern, names};
 use parking_lot::Mutex;
 use proto::flow::{
-    self, Content, InputKind, InputRule, Outcome, Part, Report, StepPlan, StoredFile, TaskAddress,
-    TaskPlan,
+    self, Content, InputKind, InputRule, Outcome, Part, Report, Skip, StepPlan, StoredFile,
+    TaskAddress, TaskPlan,
 };
 use proto::ids::{FileId, JobId, TaskIndex};
 use proto::segment::{Output, OutputContent, TREE_OUTPUT};
@@ -144,6 +144,17 @@ impl Search<'_> {
                 }
                 parts.next();
             }
+            if let Outcome::Skipped { reason } = &of_part
+                && self.rule.kind == InputKind::List
+                && !self.rule.is_optional
+            {
+                self.report.skips.insert(Skip {
+                    step: self.step.plan.name.clone(),
+                    row: part.folder.clone(),
+                    reason: reason.clone(),
+                    is_of_list: true,
+                });
+            }
             if of_part == Outcome::Ran || outcome == Outcome::Unused {
                 outcome = of_part;
             }
@@ -174,7 +185,8 @@ impl Search<'_> {
             }
             // The masters have caught up, so it will not come back.
             Some(Err(error)) if error.is_of_missing_job() => {
-                let text = "the job of an earlier step was dropped or forgotten: run the flow again";
+                let text =
+                    "the job of an earlier step was dropped or forgotten: run the flow again";
                 return Err(InputError::Job(Cause::InputFailed, text.to_owned()));
             }
             Some(Err(error)) => {

@@ -197,6 +197,7 @@ impl StepTask {
             step: self.step.clone(),
             row: self.title.clone(),
             reason: reason.clone(),
+            is_of_list: false,
         });
         self.report.outcome = Outcome::Skipped { reason };
     }
