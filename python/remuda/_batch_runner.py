@@ -160,6 +160,11 @@ class BatchRunner(Runner):
             return self._failed(error)
         if not (files := self._pickler and self._pickler.named_files()):
             return outcome
+        if shared := moved & files.keys():
+            text = f"two rows of a batch return the output {min(shared)!r}"
+            raise WrongResult(
+                ValueError(f"{text}: they have one folder, so give each its own name")
+            )
         moved.update(files)
         return False, {**files, **({RESULT: outcome} if isinstance(outcome, bytes) else outcome[1])}
 

@@ -13,7 +13,7 @@ import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar
 
-from . import _commands, _native, _task
+from . import _commands, _native, _reads, _task
 from ._commands import CommandArguments, FileArguments, Input, JobName, PlanArguments, Request
 from ._connection import Connection, Connector, HasConnector, find_program
 from ._display import _notebook
@@ -459,6 +459,7 @@ class Client:
 
     def file(self, address: str) -> File:
         """Returns the file or folder that is at "name:NAME/path" now."""
+        _note_read()
         name, _, inside = address.removeprefix("name:").removeprefix("remuda://").partition("/")
         connection = self._connection()
         pointer, _ = connection.files.name(name)
@@ -475,6 +476,7 @@ class Client:
 
         The two addresses can also go to "s3://BUCKET/PREFIX/"; `overwrite` replaces objects there.
         """
+        _note_read()
         if _remote.is_url(path):
             if not isinstance(source, str):
                 raise TypeError(
@@ -508,11 +510,13 @@ class Client:
     @property
     def kv(self) -> Values:
         """The cluster's keys and their values, as a dictionary of bytes."""
+        _note_read()
         return Values(self._connection)
 
     @property
     def registers(self) -> Registers:
         """The cluster's registers, which are faster than keys: `client.registers[7] = b"on"`."""
+        _note_read()
         return Registers(self._connection)
 
     def events(
@@ -539,6 +543,7 @@ class Client:
         It includes its retries. Only a retry's own UUID, or "last", gives just the retried tasks.
         """
         connection = self._connection()
+        _note_read()
         found, parts, _ = whole(connection, str(job))
         program, retried = connection.jobs.describe(found.id)
         resumed, key = _resume.parts_of(connection, found.id, program)
@@ -576,6 +581,10 @@ def _with(fn: Callable[..., T], kwargs: dict[str, Any]) -> Callable[..., T]:
         hint = f". Settings of the job go into client.options({options})" if options else ""
         raise TypeError(f"the other keywords go to {name_of(fn)}(), which {error}{hint}") from None
     return functools.partial(fn, **kwargs)
+
+
+def _note_read() -> None:
+    _task.note_unseen("what calls read from the cluster through a Client", _reads.READS_NO_FILES)
 
 
 def _write_whole(path: str, pieces: Iterable[bytes]) -> None:

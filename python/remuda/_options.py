@@ -301,6 +301,10 @@ def _depends(value: Any) -> Depends | None:
     for one in value if isinstance(value, (list, tuple, set, Iterator)) else [value]:
         if not isinstance(one, (str, os.PathLike)):
             depends.values.append(one)
+            members = one.values() if isinstance(one, Mapping) else ()
+            depends.paths.extend(
+                os.path.abspath(it) for it in members if isinstance(it, os.PathLike)
+            )
         elif "://" in (path := os.fspath(one)):
             depends.paths.append(path)
         else:

@@ -125,6 +125,18 @@ class ReturnedFile(File):
     def _resolve(self) -> bytes | Pointer | None:
         return self._files.get(self._inside)
 
+    def read_text(self, encoding: str = "utf-8", errors: str = "strict") -> str:
+        return self.read_bytes().decode(encoding, errors)
+
+    def exists(self) -> bool:
+        return True
+
+    def is_file(self) -> bool:
+        return self._inside in self._files
+
+    def is_dir(self) -> bool:
+        return not self.is_file()
+
     def __reduce__(self) -> tuple[Any, ...]:
         return super().__reduce__() if active_packer() else (pathlib.Path, (str(self._path),))
 

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 from ._job import Chunk, Deadline, Job
 from ._on_worker._parcels import RESULT
 from ._on_worker._rows import row_count_in
-from ._options import Options
+from ._options import Options, StrPath
 from ._output import Entry
 from ._parts import Part
 from ._status import Status
@@ -33,6 +33,7 @@ class PaddedJob(Job[T]):
     """A job whose last tasks may be unused. The handle hides those."""
 
     _row_count: int | None = None
+    _has_all_rows = False
     _is_padded = True
 
     def __len__(self) -> int:
@@ -62,6 +63,7 @@ class PaddedJob(Job[T]):
 
     def _chunks(self, in_order: bool) -> Iterator[Chunk | None]:
         yield from self._read(self._current_parts(), in_order)
+        self._has_all_rows = True
         self._end_listening()
         self._tell_notices()
 
@@ -74,3 +76,9 @@ class PaddedJob(Job[T]):
 
     def table(self) -> list[dict[str, Any]]:
         return super().table()[: self.status().total]
+
+    def lay_out(self, *paths: StrPath, overwrite: bool = False) -> None:
+        if self._has_all_rows:
+            # Only unused tasks are left, which would count as unfinished.
+            self.wait()
+        super().lay_out(*paths, overwrite=overwrite)

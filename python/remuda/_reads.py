@@ -8,9 +8,11 @@ count for several calls, and the ID of the link before it.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import hashlib
 import os
+import re
 import stat
 from collections.abc import Iterable
 from typing import Callable, NamedTuple
@@ -25,6 +27,8 @@ TIMES = "times"
 LISTING = "listing"
 # A listing with the sizes and times of its files.
 ENTRIES = "entries"
+# Its name is that of a top-level module in a folder of installed packages.
+PACKAGE = "package"
 WRITE = "write"
 APPEND = "append"
 VARIABLE = "variable"
@@ -94,6 +98,8 @@ class LocalStates:
     def of(self, kind: str, path: str) -> str | None:
         """Returns None if this process may not look."""
         try:
+            if kind == PACKAGE:
+                return self._of_package(path)
             if kind == LISTING:
                 return of_names(os.listdir(path))
             if kind == ENTRIES:
@@ -108,6 +114,20 @@ class LocalStates:
             return None
         except (OSError, ValueError):
             return ABSENT
+
+    def _of_package(self, path: str) -> str:
+        from ._packing._modules import distributions
+
+        site, name = os.path.split(path)
+        if not (metadata := distributions(site).get(name)):
+            return self._of_file(CONTENT, path + ("/__init__.py" if os.path.isdir(path) else ".py"))
+        lines = []
+        with contextlib.suppress(OSError), open(f"{site}/{metadata}/RECORD", "rb") as record:
+            # The others differ between two installations of one package.
+            lines = [
+                it for it in record if b",sha" in it and not re.match(rb"\.\.|[^/]*-info/", it)
+            ]
+        return digest(b"".join([metadata.encode(), *sorted(lines)]))
 
     def _of_file(self, kind: str, path: str) -> str:
         found = os.stat(path)

@@ -106,6 +106,15 @@ def test_a_file_of_a_batch_needs_a_row_that_returns_it(client):
     assert [path.read_bytes() for path in job.successes()] == [b"1", b"2", b"3"]
     with pytest.raises(ValueError, match="no row returns it"):
         client.options(batch=4).map(write, range(1, 5), returns=False)[3]
+    with pytest.raises(ValueError, match="two rows"):
+        client.options(batch=4).map(write, [1, 1], returns=True)[0]
+
+
+def test_unused_tasks_are_not_laid_out(client, tmp_path):
+    job = client.map(abs, client.map(list, [range(2)]).flatten(up_to=9))
+    assert list(job) == [0, 1]
+    job.lay_out(f"{tmp_path}/out/{{task}}/")
+    assert sorted(path.name for path in (tmp_path / "out").glob("[!.]*")) == ["0", "1"]
 
 
 def test_a_returned_link_gives_its_target(client, weights):

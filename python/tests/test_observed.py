@@ -55,6 +55,7 @@ WAYS = {
     "os.path.getmtime(at(f'time{n}'))": "data/time{n}",
     "linecache.getline(str(at('line')), 1)": "data/line",
     "in_place()": "data/place",
+    "os.read(os.open(f'fd{n}', 0, dir_fd=os.open(at('.'), 0)), 99).decode()": "data/fd{n}",
     "cached()": "data/cached",
     "lazy()": "data/lazy",
     "held()": "data/held",
@@ -206,6 +207,42 @@ def test_a_swap_of_files_with_equal_size_and_time_counts(again, tmp_path):
     for wanted in ("ab", "ba"):
         assert again(lambda path: os.popen(f"cat {path}").read(), [one, other]) == list(wanted)
         one.rename(aside), other.rename(one), aside.rename(other)
+
+
+def test_installed_packages_and_missing_modules_count(scripts):
+    script = """
+        def work(name):
+            sys.path.append(HERE + "/site-packages")
+            try:
+                return importlib.import_module(name).VALUE
+            except ImportError:
+                return 0
+        import importlib, kit
+        print(*client.options(reuse="rows").map(work, ["scorer", "kit.plug"], name=HERE))
+    """
+
+    def install(value):
+        record = {"site-packages/scorer-1.dist-info/RECORD": f"scorer.py,sha256={value},9"}
+        scripts.write({**record, "site-packages/scorer.py": f"VALUE = {value}"})
+
+    scripts.write({"kit/__init__.py": ""})
+    assert scripts.run(script) == "0 0"
+    for value in (1, 22):
+        install(value)
+        assert scripts.run(script) == f"{value} 0"
+    assert "the package scorer" in scripts.stderr
+    install(22)
+    assert scripts.run(script) == "22 0" and "2 of 2" in scripts.stderr
+    scripts.write({"kit/plug.py": "VALUE = 3"})
+    assert scripts.run(script) == "22 3"
+
+
+def test_a_read_through_a_client_is_named(scripts):
+    for _ in range(2):
+        scripts.run("""
+            list(client.options(reuse="rows").map(lambda key: client.kv.get(key), ["k"], name=HERE))
+        """)
+    assert "not compared: what calls read from the cluster" in scripts.stderr
 
 
 def test_the_rest_is_declared(again, tmp_path):

@@ -192,6 +192,8 @@ class Comparison:
             return False
         if kind == _reads.VARIABLE:
             return self._has_variable_changed(name, is_own=bool(state))
+        if kind == _reads.PACKAGE:
+            return self._has_package_changed(read, ran_here)
         if kind not in (_reads.CONTENT, *_reads.STATUSES, *_reads.LISTINGS, _reads.WRITE):
             return True
         if name.startswith((_reads.CODE, _reads.UPLOAD)):
@@ -215,6 +217,16 @@ class Comparison:
         if has_changed is None:
             self.caveats.unseen.add("the variables that libraries read")
         return is_own if has_changed is None else has_changed
+
+    def _has_package_changed(self, read: Read, ran_here: bool) -> bool:
+        if self._present.local_state(read.kind, read.name) == read.state:
+            return False
+        # On another machine, that folder may be another one than here.
+        with contextlib.suppress(OSError):
+            if ran_here or os.stat(os.path.dirname(read.name)).st_ctime_ns > self._submitted_ns:
+                return True
+        self.caveats.unseen.add("the workers' packages")
+        return False
 
     def _has_sent_file_changed(self, kind: str, name: str) -> bool:
         if kind == _reads.ENTRIES and any(
@@ -269,6 +281,8 @@ class Comparison:
 def in_words(name: str, kind: str = _reads.CONTENT) -> str:
     if kind == _reads.VARIABLE:
         return "the environment" if name == _reads.ALL_VARIABLES else f"the variable {name}"
+    if kind == _reads.PACKAGE:
+        return f"the package {os.path.basename(name)}"
     path = name.removeprefix(_reads.CODE).removeprefix(_reads.UPLOAD)
     starts = {**dict.fromkeys(_reads.LISTINGS, "the files in"), _reads.WRITE: "the output"}
     return f"{starts.get(kind, 'the file' if name.startswith(_reads.CODE) else 'the input')} {path}"

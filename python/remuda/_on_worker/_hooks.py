@@ -5,6 +5,7 @@ The hooks stay for good, so only maps with reuse or resume get them, in interpre
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import sys
@@ -34,6 +35,9 @@ _UNSEEN_EVENTS = {
 
 # The functions of the standard library that show their caller a file's times.
 _GIVE_TIMES = ("stat", "lstat", "getmtime", "getctime")
+
+# It stays without a hook.
+_read_link = os.readlink
 
 _PACKAGE = os.path.dirname(os.path.dirname(__file__)) + os.sep
 
@@ -70,6 +74,17 @@ def _imports_library(caller: types.FrameType) -> bool:
     )
 
 
+def _positional(arguments: tuple[Any, ...], keywords: dict[str, Any]) -> tuple[Any, ...]:
+    """Returns the arguments of a function of `os`, with a path that starts at the folder of a `dir_fd`."""
+    arguments += tuple(keywords[name] for name in ("path", "flags") if name in keywords)
+    if (descriptor := keywords.get("dir_fd")) is not None:
+        # The function itself reports wrong arguments.
+        with contextlib.suppress(OSError, TypeError, IndexError):
+            folder = _read_link(f"/proc/self/fd/{descriptor}")
+            return os.path.join(folder, os.fsdecode(arguments[0])), *arguments[1:]
+    return arguments
+
+
 class Hooks:
     """Making it installs them."""
 
@@ -96,7 +111,12 @@ class Hooks:
         sys.addaudithook(audit)
         # Python has no events for these.
         for name in ("stat", "lstat", "access", "readlink"):
-            self._wrap_status(name)
+            self._wrap(name, functools.partial(self._on_status, name))
+        # Its event lacks `dir_fd`.
+        self._wrap("open", self._on_descriptor)
+        # Only an import that the other finders have failed comes here.
+        find_spec = staticmethod(self._wrapped(lambda *_, **__: None, self._on_missing))
+        sys.meta_path.append(type("MissingModules", (), {"find_spec": find_spec})())
         variables: Any = type(os.environ)
         variables.__getitem__ = self._wrapped(variables.__getitem__, self._on_variable)
         variables.__iter__ = self._wrapped(variables.__iter__, self._on_all_variables)
@@ -121,16 +141,16 @@ class Hooks:
     def _wrapped(self, original: Callable[..., Any], handler: Callable[..., None]) -> Any:
         @functools.wraps(original)
         def wrapper(*arguments: Any, **keywords: Any) -> Any:
-            self._report(handler, arguments)
+            self._report(handler, _positional(arguments, keywords) if keywords else arguments)
             return original(*arguments, **keywords)
 
         return wrapper
 
-    def _wrap_status(self, name: str) -> None:
+    def _wrap(self, name: str, handler: Callable[..., None]) -> None:
         import pathlib
 
         original = getattr(os, name)
-        wrapper = self._wrapped(original, functools.partial(self._on_status, name))
+        wrapper = self._wrapped(original, handler)
         wrapper.__module__ = "os"
         setattr(os, name, wrapper)
         for able in (
@@ -142,7 +162,8 @@ class Hooks:
             if original in able:
                 able.add(wrapper)
         # Before Python 3.11, pathlib keeps the functions that it has found at its import.
-        if accessor := getattr(pathlib, "_normal_accessor", None):
+        accessor = getattr(pathlib, "_normal_accessor", None)
+        if getattr(accessor, name, None) is original:
             setattr(accessor, name, wrapper)
 
     def _on_path(self, kind: str, caller: types.FrameType, path: Any = None, *_: object) -> None:
@@ -175,6 +196,11 @@ class Hooks:
         if flags & os.O_ACCMODE != os.O_RDONLY:
             self._on_path(_reads.APPEND if flags & os.O_APPEND else _reads.WRITE, caller, path)
 
+    def _on_descriptor(
+        self, caller: types.FrameType, path: Any = None, flags: int = 0, *_: object
+    ) -> None:
+        self._on_open(caller, path, None, flags)
+
     def _on_listing(self, caller: types.FrameType, path: Any, kind: str = _reads.LISTING) -> None:
         if "importlib._bootstrap" not in caller.f_code.co_filename:
             self._on_path(kind, caller, "." if path is None else path)
@@ -190,6 +216,15 @@ class Hooks:
         reach = _reads.READS_NO_FILES if is_idle else _reads.READS_FILES
         self._listener.share(Read(_reads.UNSEEN, f"what {package.lstrip('_')} reads", reach))
         self._on_path(_reads.CONTENT, caller, file)
+
+    def _on_missing(
+        self, caller: types.FrameType, name: str, folders: Any = None, *_: object
+    ) -> None:
+        if not _imports_library(caller):
+            last = name.rpartition(".")[2]
+            for folder in sys.path if folders is None else folders:
+                for entry in (last, f"{last}.py"):
+                    self._on_path(_reads.STATUS, caller, os.path.join(folder, entry))
 
     def _on_library(self, caller: types.FrameType, name: object) -> None:
         if name:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import pathlib
+import re
 import sys
 import threading
 import types
@@ -23,6 +24,8 @@ from ._script import Script
 _NO_DATA = ("/proc/", "/sys/", "/dev/")
 _WRITES = (_reads.WRITE, _reads.APPEND)
 
+_PACKAGE = re.compile(r".*/(site|dist)-packages/\w+(?=[./]|$)")
+
 _BOOKKEEPERS = frozenset(
     "asyncio concurrent logging multiprocessing subprocess tempfile threading warnings".split()  # noqa: SIM905
 )
@@ -39,6 +42,7 @@ class Observer:
         # The folders that the worker provides, each with the start of its names, or "" if it does not count.
         self._roots: dict[str, str] = {}
         self._above_roots = {os.sep}
+        self._packages: set[str] = set()
         self._shared: set[Read] = set()
         self._unlinked: list[Read] = []
         self._links: dict[str, Link] = {}
@@ -61,6 +65,8 @@ class Observer:
         if os.path.realpath(temporary := os.environ.get("TMPDIR", "/")) in self._roots:
             self.add_root(temporary, "")
         self.share(Read(_reads.MACHINE, "" if header["software"] else os.uname().nodename))
+        # The C library reads it.
+        self.share(Read(_reads.VARIABLE, "TZ"))
         self._hooks = Hooks(self)
 
     def begin_job(self) -> None:
@@ -86,6 +92,8 @@ class Observer:
 
     def on_path(self, kind: str, path: str, caller: types.FrameType) -> None:
         name = self._name_of(path)
+        if not name and kind not in _WRITES:
+            self._on_installed(kind, path, caller)
         if not name or (_reads.WRITE, name) in self._current:
             return
         if kind in _reads.STATUSES and path in self._above_roots:
@@ -102,6 +110,15 @@ class Observer:
         elif (state := self._states.of(kind, path)) is not None:
             self.add(Read(kind, name, state), caller)
 
+    def _on_installed(self, kind: str, path: str, caller: types.FrameType) -> None:
+        """Makes a package count by its version and content, if a call has imported it or missed it."""
+        is_import = kind == _reads.CONTENT or "importlib._bootstrap" in caller.f_code.co_filename
+        package = _PACKAGE.match(path) if is_import else None
+        if package and package[0] not in self._packages and self._root_of(path) is None:
+            self._packages.add(package[0])
+            state = self._states.of(_reads.PACKAGE, package[0])
+            self.share(Read(_reads.PACKAGE, package[0], state or _reads.ABSENT))
+
     def add(self, read: Read, caller: types.FrameType) -> None:
         key = read.kind, read.name
         self._current.setdefault(key, read)
@@ -110,12 +127,14 @@ class Observer:
         if read.kind not in _WRITES and key not in self._loaded and self._is_loading(caller):
             self._loaded.add(key)
 
+    def _root_of(self, path: str) -> str | None:
+        while path and path not in self._roots:
+            path = path.rpartition(os.sep)[0]
+        return path or None
+
     def _name_of(self, path: str) -> str:
         """Returns "" for a path that does not count."""
-        folder = path
-        while folder and folder not in self._roots:
-            folder = folder.rpartition(os.sep)[0]
-        if folder:
+        if folder := self._root_of(path):
             return self._roots[folder] and self._roots[folder] + path[len(folder) + 1 :]
         is_device = (path + os.sep).startswith(_NO_DATA) and not path.startswith("/dev/shm/")
         return "" if is_device or _modules.is_installed(path + os.sep) else path
