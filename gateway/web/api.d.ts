@@ -157,6 +157,8 @@ export type FoundTask = {
   wall_us: number | null;
 };
 export type Health = {
+  backup_age_s: number | null;
+  files_backup_age_s: number | null;
   state: HealthState;
   tiers: Array<TierHealth>;
   warnings: Array<string>;
