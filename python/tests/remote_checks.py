@@ -2,6 +2,7 @@
 
 import glob
 import gzip
+import http.client
 import json
 import os
 import re
@@ -227,6 +228,23 @@ class TestS3:
         site.run("remuda check --verify", fails=True)
         assert site.run(f"remuda cluster refill {place}").startswith("1 blocks")
         site.run("remuda cat name:long | cmp - long")
+
+    def test_the_checksum_for_object_lock_has_a_valid_signature(self, site):
+        def demand_checksum(request):
+            body = request.rfile.read(int(request.headers.get("Content-Length", 0)))
+            if request.command == "PUT" and "content-md5" not in request.headers["Authorization"]:
+                return request.reply(400, b"<Error><Code>InvalidRequest</Code></Error>")
+            server = http.client.HTTPConnection(ENDPOINT.removeprefix("http://"), timeout=60)
+            server.request(request.command, request.path, body, dict(request.headers))
+            reply = server.getresponse()
+            headers = {name.title().replace("-", "_"): value for name, value in reply.getheaders()}
+            return request.reply(reply.status, reply.read(), **headers)
+
+        place = "s3://lab/dated --key key"
+        site.run(f"""export AWS_ENDPOINT_URL={site.serve(demand_checksum, certificate=None)}
+            openssl rand -base64 32 >key
+            for n in 1 2 3; do echo $n >n; remuda put n n; remuda cluster backup --files --keep 2 {place}; done""")
+        assert site.run(f"remuda cluster read {place} --at 2 cat name:n") == "2"
 
     def test_a_worker_lends_its_own_keys_if_it_may(self, site):
         site.run("echo lent | rclone rcat :s3:lab/lent")

@@ -85,6 +85,15 @@ impl From<ClientError> for Obstacle {
     }
 }
 
+impl Written {
+    fn conflict(&self, what: &str, output: &Output) -> Obstacle {
+        Obstacle::Refused(format!(
+            "another task has {what}, as {}",
+            self.origin.address_of(&output.name)
+        ))
+    }
+}
+
 impl Origin {
     /// Returns the source of an output for `remuda get`.
     pub(crate) fn address_of(self, name: &[u8]) -> String {
@@ -216,8 +225,16 @@ impl Download {
         // A download can take long, so this look comes after it.
         if let Ok(found) = path.symlink_metadata() {
             refuse_to_replace(path, &found, sent.as_ref(), Some(&new).filter(|_| !is_appended))?;
-            is_appended |=
+            let is_longer =
                 found.is_file() && output.kind == OutputKind::File && continues(&arrived, path)?;
+            is_appended |= is_longer;
+            // A task of a later job may have seen the other's file. It must not replace that in silence either.
+            if let Some(other) = self.written.get(path)
+                && other.content != new
+                && !is_longer
+            {
+                return Err(other.conflict("written it differently", output));
+            }
             // As far as this user may: anybody can keep a group of their own, and only root the owner.
             _ = lchown(&arrived, None, Some(found.gid()));
             _ = lchown(&arrived, Some(found.uid()), None);
@@ -253,10 +270,7 @@ impl Download {
         } else {
             return Ok(());
         };
-        Err(Obstacle::Refused(format!(
-            "another task has {what}, as {}",
-            other.origin.address_of(&output.name)
-        )))
+        Err(other.conflict(what, output))
     }
 
     fn finish_folder(

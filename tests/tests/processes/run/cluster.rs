@@ -115,6 +115,16 @@ fn equal_appends_of_two_tasks_are_a_conflict_and_equal_files_are_none() {
 }
 
 #[test]
+fn a_late_item_of_a_pipe_replaces_no_file_of_an_earlier_one() {
+    prints(
+        "auto",
+        r#"items() { echo a; until [ -e out ]; do sleep 0.1; done; echo b; }
+        items | run 'echo {} >out' 2>&1 | grep -c 'written it differently'; cat out"#,
+        "1\na\n",
+    );
+}
+
+#[test]
 fn late_items_of_a_pipe_see_the_folder_as_it_is_then() {
     prints(
         "auto",
