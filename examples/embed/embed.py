@@ -1,10 +1,12 @@
-import huggingface_hub, numpy, onnxruntime, pyarrow.parquet, remuda, tokenizers  # noqa: E401, I001
+import huggingface_hub as hf, numpy, onnxruntime, pyarrow.parquet, remuda, tokenizers  # noqa: E401, I001
 
 
 class Embedder:
     def __init__(self, folder):
         self.tokenizer = tokenizers.Tokenizer.from_file(f"{folder}/tokenizer.json").compile()
-        self.model = onnxruntime.InferenceSession(f"{folder}/onnx/model.onnx")
+        options = onnxruntime.SessionOptions()
+        options.intra_op_num_threads = 1  # Each core has its own interpreter.
+        self.model = onnxruntime.InferenceSession(f"{folder}/onnx/model.onnx", options)
 
     def __call__(self, texts):
         rows = self.tokenizer.encode_batch(texts, padding=tokenizers.Padding())
@@ -14,12 +16,10 @@ class Embedder:
         return [{"text": text, "vector": mean} for text, mean in zip(texts, means)]
 
 
-wanted = ["tokenizer.json", "onnx/model.onnx"]
-folder = huggingface_hub.snapshot_download("Xenova/all-MiniLM-L6-v2", allow_patterns=wanted)
+folder = hf.snapshot_download("Xenova/all-MiniLM-L6-v2", allow_patterns=["*.json", "*/model.onnx"])
 client = remuda.Client().options(reuse="rows")
 files = client.upload("corpus").glob("*.parquet")
 texts = client.map(lambda f: pyarrow.parquet.read_table(f)["text"].to_pylist(), files, name="read")
 model = remuda.once(Embedder, client.upload(folder))
-rows = client.options(batch=64, cpus="all").map(model, texts.flatten(), name="embed")
+rows = client.options(batch=64).map(model, texts.flatten(), name="embed")
 pyarrow.parquet.write_table(pyarrow.Table.from_pylist(list(rows.successes())), "vectors.parquet")
-print(rows.wait())

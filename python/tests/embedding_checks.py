@@ -16,7 +16,7 @@ EXAMPLE = (Path(__file__).parents[2] / "examples/embed/embed.py").read_text()
 @pytest.fixture(scope="session", autouse=True)
 def model_folder():
     """It comes before the workers, whose network has no way out."""
-    wanted = ["tokenizer.json", "onnx/model.onnx"]
+    wanted = ["*.json", "*/model.onnx"]
     return huggingface_hub.snapshot_download("Xenova/all-MiniLM-L6-v2", allow_patterns=wanted)
 
 
@@ -62,7 +62,7 @@ def test_the_example_equals_a_local_run_after_a_bad_row_and_a_killed_worker(
     while "embed:" not in (line := first.stderr.readline()):
         assert line
     with remuda.Client(apart.env["REMUDA_CLUSTER"]) as client:
-        until(lambda: client.job("embed").status().running == 2)
+        until(lambda: client.job("embed").status().running > 2)
     apart.workers[0].kill()
     assert first.wait(300) == 0, first.stderr.read()
     write("a", [f"new {n}" for n in range(10)] + corpus["a"])
@@ -74,7 +74,7 @@ def test_the_example_equals_a_local_run_after_a_bad_row_and_a_killed_worker(
     assert "2 of 3 calls reused" in apart.stderr and "310 of 312" in apart.stderr
     assert "RemudaWarning" not in apart.stderr
 
-    exec(EXAMPLE.partition("wanted =")[0], names := {})
+    exec(EXAMPLE.partition("folder =")[0], names := {})
     texts = [text for texts in corpus.values() for text in texts if text]
     local = [row["vector"] for row in names["Embedder"](model_folder)(texts)]
     found = pq.read_table(apart.folder / "vectors.parquet").to_pydict()

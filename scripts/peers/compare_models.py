@@ -20,12 +20,9 @@ FILES = 10
 
 EXAMPLE = (pathlib.Path(__file__).parents[2] / "examples/embed/embed.py").read_text()
 
-# The example's class, in one process with one thread for each CPU.
+# The example's class, in one process for each CPU.
 POOL = f"""{EXAMPLE.partition("client =")[0]}
 import functools, glob, multiprocessing
-options = onnxruntime.SessionOptions()
-options.intra_op_num_threads = 1
-onnxruntime.InferenceSession = functools.partial(onnxruntime.InferenceSession, sess_options=options)
 load = functools.cache(Embedder)
 def embed(texts):
     return load(folder)(texts)
@@ -56,20 +53,15 @@ def read_vectors(path: str) -> Any:
 
 
 def embedding() -> None:
-    own = []
-    peer = []
-    for _ in range(RUNS):
-        # In a new cluster, nothing is reused, and the model has to be uploaded.
-        with cluster(CPUS):
-            write_corpus()
-            own.append(run("python", "-c", EXAMPLE).seconds)
-            peer.append(run("python", "-c", POOL).seconds)
-            assert abs(read_vectors("vectors.parquet") - read_vectors("peer.parquet")).max() < 1e-4
-    print(f"The embedding of {TEXTS:,} texts:")
-    for name, seconds in (("Remuda", own), ("a process pool", peer)):
-        print(
-            f"  {name}: {statistics.median(seconds):.1f} s ({min(seconds):.1f} to {max(seconds):.1f})"
-        )
+    """Each runs once, since that takes minutes. Remuda's time includes the upload of the model."""
+    with cluster(CPUS):
+        write_corpus()
+        own = run("python", "-c", EXAMPLE).seconds
+        peer = run("python", "-c", POOL).seconds
+        assert abs(read_vectors("vectors.parquet") - read_vectors("peer.parquet")).max() < 1e-4
+    print(
+        f"The embedding of {TEXTS:,} texts:\n  Remuda: {own:.1f} s\n  a process pool: {peer:.1f} s"
+    )
 
 
 def rows_per_second(client: remuda.Client, function: Callable[[Any], Any], count: int) -> float:
