@@ -15,6 +15,12 @@ from ._hooks import is_users, stack
 Place = tuple[tuple[str, int, int], ...]
 
 
+def _is_named(read: Read, item: bytes) -> bool:
+    """In a pickle, a file's name follows a slash, or its length if it is a text or a part of a `Path`."""
+    name = os.fsencode(os.path.basename(read.name))
+    return b"/" + name in item or bytes([len(name) % 256]) + name in item
+
+
 class FirstReads:
     def __init__(self) -> None:
         self._is_first = True
@@ -40,7 +46,7 @@ class FirstReads:
         for place, keys in self._current.items():
             self._unrepeated.pop(place, None)
             reads = {by_key[key] for key in keys & by_key.keys()} if self._is_first else ()
-            if reads := {it for it in reads if os.fsencode(os.path.basename(it.name)) not in item}:
+            if reads := {it for it in reads if not _is_named(it, item)}:
                 self._unrepeated[place] = reads
         self._current.clear()
 
