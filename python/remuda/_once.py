@@ -119,7 +119,7 @@ class Once(Generic[T]):
 
     @functools.cached_property
     def _identity(self) -> object:
-        """A function may call `once` each time that it runs. In another job, its paths may mean other files."""
+        """A function may call `once` whenever it runs. In another job, its paths may mean other files."""
         return _current_job(), _identity((self._factory, self._arguments), ())
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:

@@ -243,7 +243,9 @@ class TestS3:
         place = "s3://lab/dated --key key"
         site.run(f"""export AWS_ENDPOINT_URL={site.serve(demand_checksum, certificate=None)}
             openssl rand -base64 32 >key
-            for n in 1 2 3; do echo $n >n; remuda put n n; remuda cluster backup --files --keep 2 {place}; done""")
+            for n in 1 2 3; do
+                echo $n >n; remuda put n n; remuda cluster backup --files --keep 2 {place}
+            done""")
         assert site.run(f"remuda cluster read {place} --at 2 cat name:n") == "2"
 
     def test_a_worker_lends_its_own_keys_if_it_may(self, site):
