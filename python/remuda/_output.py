@@ -143,6 +143,11 @@ class ReturnedFile(File):
     def __getattr__(self, name: str) -> Any:
         return getattr(self._path, name) if name[0] != "_" else object.__getattribute__(self, name)
 
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        """Makes `isinstance(it, pathlib.Path)` true, as in earlier releases."""
+        return type(self._path)
+
     def __fspath__(self) -> str:
         return str(self._path)
 

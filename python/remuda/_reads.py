@@ -119,15 +119,16 @@ class LocalStates:
         from ._packing._modules import distributions
 
         site, name = os.path.split(path)
-        if not (metadata := distributions(site).get(name)):
+        if not (folders := distributions(site).get(name)):
             return self._of_file(CONTENT, path + ("/__init__.py" if os.path.isdir(path) else ".py"))
         lines = []
-        with contextlib.suppress(OSError), open(f"{site}/{metadata}/RECORD", "rb") as record:
-            # The others differ between two installations of one package.
-            lines = [
-                it for it in record if b",sha" in it and not re.match(rb"\.\.|[^/]*-info/", it)
-            ]
-        return digest(b"".join([metadata.encode(), *sorted(lines)]))
+        for folder in folders:
+            with contextlib.suppress(OSError), open(f"{site}/{folder}/RECORD", "rb") as record:
+                # The others differ between two installations of one package.
+                lines += [
+                    it for it in record if b",sha" in it and not re.match(rb"\.\.|[^/]*-info/", it)
+                ]
+        return digest(b"".join([" ".join(folders).encode(), *sorted(lines)]))
 
     def _of_file(self, kind: str, path: str) -> str:
         found = os.stat(path)

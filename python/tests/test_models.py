@@ -117,6 +117,17 @@ def test_unused_tasks_are_not_laid_out(client, tmp_path):
     assert sorted(path.name for path in (tmp_path / "out").glob("[!.]*")) == ["0", "1"]
 
 
+def test_a_returned_output_is_still_a_path(client):
+    def write(_):
+        path = remuda.current_task().outputs / "a.txt"
+        path.write_text("a")
+        return path
+
+    (result,) = client.map(write, [0])
+    assert isinstance(result, pathlib.Path) and isinstance(result, remuda.File)
+    assert (result.name, result.read_bytes()) == ("a.txt", b"a")
+
+
 def test_a_returned_link_gives_its_target(client, weights):
     def link(target):
         (path := remuda.current_task().outputs / "link").symlink_to(target)

@@ -3,12 +3,15 @@
 import json
 import os
 import pathlib
+import pickle
 import random
 
 import fsspec
 import pytest
 
 import remuda
+from remuda._on_worker._first_reads import _is_named
+from remuda._reads import CONTENT, PACKAGE, LocalStates, Read
 
 ITEMS = range(3)
 
@@ -153,6 +156,36 @@ def test_an_entry_of_an_upload_counts_with_what_lies_beside_it(client, again, tm
     assert len(run({"a.txt": "a", "b.txt": "b", "notes": "1"})) == 2
     assert run({"c.txt": "c", "notes": "2"}) == [("c", False)]
     assert run({"b.skip": ""}) == [("b", True)]
+
+
+def test_the_mode_of_an_uploaded_entry_counts(client, again, tmp_path):
+    (tmp_path / "tool").write_text("")
+    for mode, wanted in [(0o644, [False]), (0o664, []), (0o755, [True])]:
+        (tmp_path / "tool").chmod(mode)
+        entries = client.upload(tmp_path).glob("tool")
+        assert again(lambda path: bool(path.stat().st_mode & 0o100), entries) == wanted
+
+
+def test_an_item_names_only_the_files_that_it_ends_with():
+    read = Read(CONTENT, "/data/model")
+    for item, wanted in [
+        ("/data/model", True),
+        (pathlib.Path("/data/model"), True),
+        ("/data/model2", False),
+        ("/model/data", False),
+    ]:
+        assert _is_named(read, pickle.dumps(0) + pickle.dumps((item,))) == wanted
+
+
+def test_a_namespace_package_counts_with_all_its_distributions(tmp_path):
+    states = set()
+    for changed in ("a", "b", "c"):
+        for part in "ab":
+            (tmp_path / f"{part}-1.dist-info").mkdir(exist_ok=True)
+            record = f"space/{part}.py,sha256={part == changed},9"
+            (tmp_path / f"{part}-1.dist-info/RECORD").write_text(record)
+        states.add(LocalStates().of(PACKAGE, str(tmp_path / "space")))
+    assert len(states) == 3
 
 
 def test_a_link_counts_by_its_target(again, tmp_path):

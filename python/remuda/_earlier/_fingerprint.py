@@ -241,5 +241,6 @@ def _versions() -> dict[str, str]:
         path = own.get("__file__")
         if isinstance(path, str) and any(map(_modules.is_site, path.split(os.sep))):
             root = os.path.dirname(os.path.dirname(path) if "__path__" in own else path)
-            found[name] = f"{_modules.distributions(root).get(name)} {own.get('__version__')}"
+            folders = " ".join(_modules.distributions(root).get(name, ["None"]))
+            found[name] = f"{folders} {own.get('__version__')}"
     return found

@@ -40,8 +40,12 @@ class Trees:
     def contents(self, tree: Pointer, path: str) -> Iterator[tuple[str, str]]:
         """Yields an entry and all below it, each with a text that is equal for equal ones."""
         entry = self.entry(tree, path)
-        # A link may lead to any other entry, and what is not found may lie behind one.
-        yield path, entry.uuid if entry and entry.kind != "link" else tree[0]
+        if entry and entry.kind == "file":
+            # The other bits follow the umask of a checkout.
+            yield path, f"{entry.uuid} {entry.mode & 0o755:o}"
+        else:
+            # A link may lead to any other entry, and what is not found may lie behind one.
+            yield path, "" if entry and entry.kind != "link" else tree[0]
         if entry and entry.kind == "directory":
             for name in self._listing(tree, path):
                 yield from self.contents(tree, posixpath.join(path, name))

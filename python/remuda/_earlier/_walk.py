@@ -126,7 +126,7 @@ class Walk(Digester):
         return self._classes[value]
 
     def other(self, value: Any) -> object:
-        if isinstance(value, pathlib.PurePath) and len(self.paths) < _INPUTS:
+        if issubclass(type(value), pathlib.PurePath) and len(self.paths) < _INPUTS:
             self.paths.add(str(value))
         if type(value).__module__ == "remuda._once":
             return "once", self.form((value._factory, value._given()))

@@ -5,7 +5,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import io
 import os
+import pickletools
 import types
 
 from .._reads import Read
@@ -16,9 +19,17 @@ Place = tuple[tuple[str, int, int], ...]
 
 
 def _is_named(read: Read, item: bytes) -> bool:
-    """In a pickle, a file's name follows a slash, or its length if it is a text or a part of a `Path`."""
-    name = os.fsencode(os.path.basename(read.name))
-    return b"/" + name in item or bytes([len(name) % 256]) + name in item
+    """Returns true if a text in a pickle is the file's name, or a path that ends with it."""
+    name = os.path.basename(read.name)
+    if os.fsencode(name) not in item:
+        return False
+    # A batch has one pickle for each row. Their end raises the error.
+    pickles = io.BytesIO(item)
+    texts: list[str | bytes] = []
+    with contextlib.suppress(ValueError):
+        while True:
+            texts += [it for _, it, _ in pickletools.genops(pickles) if isinstance(it, (str, bytes))]
+    return any(os.path.basename(os.fsdecode(text).rstrip("/")) == name for text in texts)
 
 
 class FirstReads:

@@ -227,7 +227,8 @@ class Hooks:
                     self._on_path(_reads.STATUS, caller, os.path.join(folder, entry))
 
     def _on_library(self, caller: types.FrameType, name: object) -> None:
-        if name:
+        # Without a name it is the C library, which `import ctypes` itself opens.
+        if name or not _imports_library(caller):
             self._listener.share(Read(_reads.UNSEEN, "what ctypes reads", _reads.READS_FILES))
 
     def _on_unseen(self, read: Read, caller: types.FrameType, *_: object) -> None:

@@ -144,7 +144,7 @@ def _may_be_local(module: object) -> bool:
 def _metadata(name: str, file: str) -> Iterator[tuple[str, str]]:
     """Yields the files for `importlib.metadata`: beside the module, or of an editable install."""
     root = _modules.root_of(name, file)
-    folders = [os.path.join(root, it) for it in [_modules.distributions(root).get(name)] if it]
+    folders = [os.path.join(root, it) for it in _modules.distributions(root).get(name, [])]
     for site in (
         it for it in sys.path if _modules.is_site(os.path.basename(it)) and os.path.isdir(it)
     ):

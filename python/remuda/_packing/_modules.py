@@ -80,11 +80,15 @@ def root_of(name: str, file: str) -> str:
 
 def is_library(name: str, file: str) -> bool:
     """True for a module that pip has installed outside `site-packages`, as with `--target`."""
-    return distributions(root_of(name, file)).get(name.partition(".")[0], "").endswith(".dist-info")
+    folders = distributions(root_of(name, file)).get(name.partition(".")[0], [])
+    return any(folder.endswith(".dist-info") for folder in folders)
 
 
-def distributions(root: str) -> dict[str, str]:
-    """Returns the folder of metadata for each top-level module that is installed in `root`."""
+def distributions(root: str) -> dict[str, list[str]]:
+    """Returns the folders of metadata for each top-level module that is installed in `root`.
+
+    A namespace package, such as `google`, has several.
+    """
     try:
         return _distributions(root, os.stat(root).st_mtime_ns)
     except OSError:
@@ -92,8 +96,8 @@ def distributions(root: str) -> dict[str, str]:
 
 
 @functools.lru_cache(maxsize=64)
-def _distributions(root: str, version: int) -> dict[str, str]:
-    found = {}
+def _distributions(root: str, version: int) -> dict[str, list[str]]:
+    found: dict[str, list[str]] = {}
     for folder in sorted(it for it in os.listdir(root) if it.endswith((".dist-info", ".egg-info"))):
         for listing in ("top_level.txt", "RECORD"):
             with (
@@ -101,7 +105,8 @@ def _distributions(root: str, version: int) -> dict[str, str]:
                 open(os.path.join(root, folder, listing), "rb") as file,
             ):
                 tops = {line.split(b"/")[0].split(b".")[0].strip() for line in file}
-                found.update(dict.fromkeys(map(os.fsdecode, tops), folder))
+                for top in tops:
+                    found.setdefault(os.fsdecode(top), []).append(folder)
                 break
     return found
 
