@@ -3,6 +3,10 @@
 //! It knows quotes, comments, command substitution and `sh -c`. Any other construct makes the place
 //! unknown, which takes only values that need no quotes.
 
+mod and_lists;
+
+pub use self::and_lists::with_checked_lists;
+
 const SHELLS: [&str; 8] = ["$SHELL", "$BASH", "sh", "bash", "dash", "ash", "ksh", "zsh"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
