@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-all test-workflows test-semver test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote docs pictures test-install test-source test-snakemake test-ssh test-kubernetes test-slurm test-systemd test-arm64 sim years fuzz chaos life bench compare compare-run images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-all test-workflows test-semver test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote docs pictures test-install test-source test-snakemake test-gromacs test-ssh test-kubernetes test-slurm test-systemd test-arm64 sim years fuzz chaos life bench compare compare-run images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -157,6 +157,10 @@ test-source: ## install the git repository with cargo and with pip, and run each
 test-snakemake: setup-tests ## run a workflow through the Snakemake plugin; needs root
 	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout 1800 scripts/systems/test-snakemake
+
+test-gromacs: setup-tests ## run GROMACS through killed workers and a preemption; needs gromacs
+	@timeout $(BUILD_TIMEOUT) $(build_program)
+	@timeout 1800 scripts/systems/test-gromacs target/debug/remuda
 
 test-ssh: setup-tests ## make, repair, upgrade and purge a cluster with `remuda up`; needs root and openssh-server
 	@timeout $(BUILD_TIMEOUT) $(build_program)

@@ -74,6 +74,7 @@ nav:
       - operate/people.md
       - operate/gateway.md
       - operate/nodes.md
+      - operate/space.md
       - operate/upgrade.md
       - operate/monitoring.md
       - operate/failures.md

@@ -27,6 +27,7 @@ mod last_writes;
 mod outputs;
 mod results;
 mod retry;
+mod running_files;
 mod values;
 mod waiting;
 

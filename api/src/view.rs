@@ -24,6 +24,7 @@ pub use self::of_cluster::nodes::Node;
 pub use self::of_cluster::pools::Pool;
 pub use self::of_cluster::ring::{LackingBlock, LackingBlocks, Ring, RingNode};
 pub use self::of_cluster::secrets::{Secret, WorkerTrust};
+pub use self::of_cluster::space::{Removed, SpaceUse, SpaceUser};
 #[doc(hidden)]
 pub use self::of_cluster::status::Published;
 pub use self::of_cluster::storage::{Owner, Storage, StorageNode};

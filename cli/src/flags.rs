@@ -25,9 +25,9 @@ use launch::flags::{Dev, Down, Pool, Serve, Up};
 use proto::limits::REPLICAS;
 
 pub(crate) use self::access::{
-    Access, AccessCommand, Invite, Join, NewToken, Revoke, SetPerson, Token,
+    Access, AccessCommand, HandOver, Invite, Join, NewToken, Revoke, SetPerson, Token,
 };
-pub(crate) use self::change::{ChangeJob, Forget, Priority, Retry};
+pub(crate) use self::change::{ChangeJob, Forget, Priority, Retry, Update};
 pub(crate) use self::cluster::{BackupPlace, Check, Cluster, Setting};
 pub(crate) use self::coordination::{GetKey, Kv, ListKeys, Lock, Transaction};
 pub(crate) use self::dashboard::{Dashboard, Report};
@@ -98,6 +98,8 @@ pub(crate) enum Command {
     Release(ChangeJob),
     /// Change the priority of a job
     Priority(Priority),
+    /// Change the time limit of a job, or queue its running tasks again
+    Update(Update),
     /// Run the failed or cancelled tasks of a job again, also with a repaired program
     Retry(Retry),
     /// Remove a finished job and its results from all listings
@@ -114,6 +116,8 @@ pub(crate) enum Command {
     Ls(Ls),
     /// Remove a name; its data is deleted later unless something else refers to it
     Rm(Rm),
+    /// Bring back a removed or replaced name, or a forgotten job
+    Undo(Undo),
     /// Mount files, names and job inputs as a read-only folder until interrupted
     Mount(Mount),
     /// Read and write registers: small values that all tasks and clients share
@@ -139,7 +143,7 @@ pub(crate) enum Command {
     )]
     Check(Check),
     /// Show the space on the storage nodes, and the shares and use of owners
-    Df(OutputArgs),
+    Df(Df),
     /// Add, drain or remove storage nodes, and watch their data move
     #[command(subcommand)]
     Ring(Ring),
@@ -347,6 +351,26 @@ pub(crate) struct Ls {
     /// (job:JOB[/TASK[/PATH]]) [default: all names]
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) source: OsString,
+    #[command(flatten)]
+    pub(crate) listing: OutputArgs,
+}
+
+/// `remuda df`.
+#[derive(Debug, Args)]
+pub(crate) struct Df {
+    /// Show which owners, names and jobs use the space, and what removing each would free
+    #[arg(long)]
+    pub(crate) usage: bool,
+    #[command(flatten)]
+    pub(crate) listing: OutputArgs,
+}
+
+/// `remuda undo`.
+#[derive(Debug, Args)]
+#[command(after_help = "That works for three days, unless storage is short or an admin sweeps.")]
+pub(crate) struct Undo {
+    /// name:NAME, or job: with a name or UUID [default: list all that can be brought back]
+    pub(crate) source: Option<String>,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
 }

@@ -62,7 +62,7 @@ fn page() -> String {
         "An array of objects, the newest job first. If `--limit` (100) cuts it, a note on standard error says so.\n\
          `--unfinished` lists all jobs that have not ended.",
     );
-    for change in ["cancel", "hold", "release", "priority"] {
+    for change in ["cancel", "hold", "release", "priority", "update"] {
         page.add::<view::JobStatus>(change, "One object, the job after the change.");
     }
     page.add::<view::JobStatus>("forget", "One object, the last state of the job.");
@@ -118,6 +118,11 @@ fn page() -> String {
     page.add::<view::Secret>("secret list", "An array of objects, one for each secret.");
     page.add::<view::Event>("events", "One object a line, the oldest event first.");
     page.add::<view::Storage>("df", "One object.");
+    page.add::<view::SpaceUse>("df --usage", "One object.");
+    page.add::<view::Removed>(
+        "undo",
+        "An array of objects, the newest first. With a name or a job, it has the one that is back.",
+    );
     page.add::<view::Ring>(
         "ring status",
         "One object. The counters of a node come from its last report to the leading master. They are 0 if the node has not\n\

@@ -173,7 +173,8 @@ pub enum ClientError {
 
 impl ClientError {
     /// Returns the block that no storage node has, if that is the error.
-    pub(crate) fn missing_block(&self) -> Option<proto::ids::BlockId> {
+    #[doc(hidden)]
+    pub fn missing_block(&self) -> Option<proto::ids::BlockId> {
         match self {
             ClientError::Transfer(TransferError::NotFound { block }) => Some(*block),
             _ => None,

@@ -9,6 +9,7 @@ pub use crate::files::known_files::ReadFiles;
 pub use crate::files::partial::Partial;
 pub use crate::files::protection::LiveStamp;
 pub use crate::jobs::whole::attempts::StoredAttempt;
+pub use crate::logic::check::space::{SpaceTallies, SpaceTally};
 pub use crate::notes::{CATALOGUE, CatalogueEntry, Code, RunReason, write_notice};
 pub use crate::results::step_results::{OutputMatch, StepResult};
 pub use crate::reuse::is_fresh_run;

@@ -420,6 +420,7 @@ export type Secret = {
 export type Settings = {
   access?: boolean;
   at_most?: number | Record<string, unknown> | null;
+  autosave?: boolean;
   checkpoint?: number | string | null;
   cpus?: number | string | null;
   duplicate_after?: number | null;
@@ -432,6 +433,7 @@ export type Settings = {
   mem?: number | string | null;
   only_changed?: boolean;
   outputs?: Array<string>;
+  preemptible?: boolean;
   priority?: number | null;
   registers?: Array<number>;
   replicas?: number;

@@ -1261,6 +1261,7 @@ struct output_pull {
     uint64_t task_index;
     uint8_t kind;
     uint64_t offset;
+    uint8_t follows_end;
 };
 
 /* The printed output of a running task, starting at the requested offset. */
@@ -1328,6 +1329,7 @@ struct storage_report {
     uint64_t write_count;
     uint8_t cannot_write;
     uint64_t unreadable_round;
+    uint8_t is_short_of_space;
 };
 
 /* Answers `storage_report`. */
@@ -1772,6 +1774,58 @@ struct running_counts {
     uint64_t job_count;
 };
 
+/* Requests a running task's files from its worker. Answered by `files_chunk`. */
+struct files_pull {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t task_index;
+    uint8_t wants_list;
+    uint64_t offset;
+    uint64_t path_length;
+};
+
+/* Answers `files_pull`. */
+struct files_chunk {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t inode;
+    uint64_t attempt;
+    uint64_t size_bytes;
+    uint64_t content_length;
+};
+
+/* Asks a worker to stop running tasks as at a cancellation, and to return them to the queue.
+ * Only tasks with checkpoints, or that can be preempted, obey. Answered by `pong`. */
+struct task_requeue {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t range_count;
+};
+
+/* Asks whether a key belongs to a job's owner or to an admin. If not, the reply is an error. */
+struct right_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t seen_index;
+    uint8_t public_key[32];
+};
+
+/* Changes the time limit of a job, also for its running tasks. Needs data format 5. */
+struct job_limit {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t session_index;
+    uint64_t time_limit_us;
+};
+
 /* A node's state, published when it changes and at least every two seconds. `sequence` in the
  * envelope numbers all publications of one incarnation, so that a subscriber can detect gaps. */
 struct telemetry_status {
@@ -1806,6 +1860,54 @@ struct telemetry_snapshot {
     uint64_t incarnation;
     uint64_t last_sequence;
     uint64_t records_length;
+};
+
+/* Lists the names and jobs that can be brought back, the newest first. Answered by `trash_list`. */
+struct trash_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t seen_index;
+    uint64_t selector_length;
+};
+
+/* Answers `trash_query`. */
+struct trash_list {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t entries_length;
+};
+
+/* Brings a name back, or a job with its other forgotten parts. Needs data format 5. */
+struct trash_restore {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint64_t removed_index;
+    uint64_t name_length;
+};
+
+/* Gives the names and the ended jobs of one owner to a person. Needs data format 5. */
+struct owner_transfer {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint64_t from_length;
+    uint64_t to_length;
+};
+
+/* Makes a storage node rewrite each volume that has deleted blocks. Answered by `compact_state`. */
+struct compact_order {
+    struct generic_message header;
+    struct envelope envelope;
+    uint8_t begins;
+};
+
+/* Answers `compact_order`. */
+struct compact_state {
+    struct generic_message header;
+    struct envelope envelope;
+    uint8_t state;
 };
 
 /* Adds a key to the access list. The sender connects with the key of an invitation. A person may
@@ -2709,10 +2811,21 @@ enum remuda_message_type {
     REMUDA_MEMBER_JOIN = 0x81,
     REMUDA_MEMBER_JOINED = 0x82,
     REMUDA_RUNNING_COUNTS = 0x83,
+    REMUDA_FILES_PULL = 0x88,
+    REMUDA_FILES_CHUNK = 0x89,
+    REMUDA_TASK_REQUEUE = 0x8a,
+    REMUDA_RIGHT_QUERY = 0x8b,
+    REMUDA_JOB_LIMIT = 0x8c,
     REMUDA_TELEMETRY_STATUS = 0x90,
     REMUDA_TELEMETRY_ALERT = 0x91,
     REMUDA_TELEMETRY_SNAPSHOT_REQUEST = 0x92,
     REMUDA_TELEMETRY_SNAPSHOT = 0x93,
+    REMUDA_TRASH_QUERY = 0x98,
+    REMUDA_TRASH_LIST = 0x99,
+    REMUDA_TRASH_RESTORE = 0x9a,
+    REMUDA_OWNER_TRANSFER = 0x9b,
+    REMUDA_COMPACT_ORDER = 0x9c,
+    REMUDA_COMPACT_STATE = 0x9d,
     REMUDA_ACCESS_JOIN = 0xa0,
     REMUDA_ACCESS_JOINED = 0xa1,
     REMUDA_ACCESS_INVITE = 0xa2,
@@ -3050,6 +3163,11 @@ enum remuda_order {
     REMUDA_ORDER_KILL = 1,
     /* Report no failure of the run's tasks for 5 s: an older attempt may still succeed. */
     REMUDA_ORDER_WAIT = 2,
+    /* Stop the run's task as at a cancellation, and return it. Also return all waiting tasks. */
+    REMUDA_ORDER_REQUEUE = 3,
+    /* The job's tasks have a time limit of `first_task` microseconds. It may differ from the
+     * dispatch's. */
+    REMUDA_ORDER_TIME_LIMIT = 4,
 };
 
 enum remuda_feed_kind {
@@ -3057,7 +3175,7 @@ enum remuda_feed_kind {
     REMUDA_FEED_KIND_GRANT = 0,
     /* A job reached a final state; its tasks are neither dispatched nor kept. */
     REMUDA_FEED_KIND_JOB_ENDED = 1,
-    /* A job's priority changed, or the job was held or released. */
+    /* A job's priority or time limit changed, or the job was held or released. */
     REMUDA_FEED_KIND_JOB_CHANGED = 2,
     /* The weights or ranks changed; `job_offset` leads to an `owner_shares` record. */
     REMUDA_FEED_KIND_SHARES = 3,
@@ -3347,13 +3465,13 @@ static_assert(sizeof(struct task_returned) == 73, "packed");
 static_assert(sizeof(struct worker_segment) == 113, "packed");
 static_assert(sizeof(struct activity_query) == 73, "packed");
 static_assert(sizeof(struct activity_list) == 73, "packed");
-static_assert(sizeof(struct output_pull) == 90, "packed");
+static_assert(sizeof(struct output_pull) == 91, "packed");
 static_assert(sizeof(struct output_chunk) == 106, "packed");
 static_assert(sizeof(struct locality_query) == 105, "packed");
 static_assert(sizeof(struct locality_reply) == 97, "packed");
 static_assert(sizeof(struct worker_resources) == 65, "packed");
 static_assert(sizeof(struct segment_copy) == 65, "packed");
-static_assert(sizeof(struct storage_report) == 106, "packed");
+static_assert(sizeof(struct storage_report) == 107, "packed");
 static_assert(sizeof(struct storage_told) == 130, "packed");
 static_assert(sizeof(struct register_activate) == 65, "packed");
 static_assert(sizeof(struct register_activated) == 65, "packed");
@@ -3396,10 +3514,21 @@ static_assert(sizeof(struct raft_message) == 85, "packed");
 static_assert(sizeof(struct member_join) == 93, "packed");
 static_assert(sizeof(struct member_joined) == 81, "packed");
 static_assert(sizeof(struct running_counts) == 73, "packed");
+static_assert(sizeof(struct files_pull) == 98, "packed");
+static_assert(sizeof(struct files_chunk) == 89, "packed");
+static_assert(sizeof(struct task_requeue) == 81, "packed");
+static_assert(sizeof(struct right_query) == 113, "packed");
+static_assert(sizeof(struct job_limit) == 89, "packed");
 static_assert(sizeof(struct telemetry_status) == 74, "packed");
 static_assert(sizeof(struct telemetry_alert) == 75, "packed");
 static_assert(sizeof(struct telemetry_snapshot_request) == 57, "packed");
 static_assert(sizeof(struct telemetry_snapshot) == 81, "packed");
+static_assert(sizeof(struct trash_query) == 73, "packed");
+static_assert(sizeof(struct trash_list) == 73, "packed");
+static_assert(sizeof(struct trash_restore) == 81, "packed");
+static_assert(sizeof(struct owner_transfer) == 81, "packed");
+static_assert(sizeof(struct compact_order) == 58, "packed");
+static_assert(sizeof(struct compact_state) == 58, "packed");
 static_assert(sizeof(struct access_join) == 123, "packed");
 static_assert(sizeof(struct access_joined) == 74, "packed");
 static_assert(sizeof(struct access_invite) == 122, "packed");

@@ -50,9 +50,13 @@ use crate::messages::register::{
     RegisterCopied, RegisterCopy, RegisterRead, RegisterSeal, RegisterSealed, RegisterValue,
     RegisterWrite, RegisterWritten,
 };
+use crate::messages::running::{FilesChunk, FilesPull, JobLimit, RightQuery, TaskRequeue};
 use crate::messages::secret::{SecretEntry, SecretList, SecretQuery, SecretSet};
 use crate::messages::session::{
     Done, ErrorReply, Hello, HelloReply, NodeCheck, NodeChecked, Ping, Pong,
+};
+use crate::messages::space::{
+    CompactOrder, CompactState, OwnerTransfer, TrashList, TrashQuery, TrashRestore,
 };
 use crate::messages::summary::{
     FailureList, FailureQuery, JobSearch, JobsFound, TaskMap, TaskMapQuery,
@@ -238,11 +242,24 @@ catalogue! {
     0x81 member_join                MemberJoin               master   -> master;
     0x82 member_joined              MemberJoined             master   -> master;
     0x83 running_counts             RunningCounts            master   -> master;
+    // Running tasks and their owners.
+    0x88 files_pull                 FilesPull                client   -> worker;
+    0x89 files_chunk                FilesChunk               worker   -> client;
+    0x8a task_requeue               TaskRequeue              client   -> worker;
+    0x8b right_query                RightQuery               runner   -> master: Read => Done;
+    0x8c job_limit                  JobLimit                 client   -> master: Again => Done;
     // Telemetry.
     0x90 telemetry_status           TelemetryStatus          any      -> subscriber;
     0x91 telemetry_alert            TelemetryAlert           any      -> subscriber;
     0x92 telemetry_snapshot_request TelemetrySnapshotRequest any      -> any;
     0x93 telemetry_snapshot         TelemetrySnapshot        any      -> any;
+    // Undo and space.
+    0x98 trash_query                TrashQuery               client   -> master: Read => TrashList;
+    0x99 trash_list                 TrashList                master   -> client;
+    0x9a trash_restore              TrashRestore             client   -> master: Again => Done;
+    0x9b owner_transfer             OwnerTransfer            admin    -> master: Again => Done;
+    0x9c compact_order              CompactOrder             admin    -> storage;
+    0x9d compact_state              CompactState             storage  -> client;
     // Keys.
     0xa0 access_join                AccessJoin               joiner   -> master: Again => AccessJoined;
     0xa1 access_joined              AccessJoined             master   -> client;

@@ -14,6 +14,7 @@ mod placeholders;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod time_limit;
 mod validation;
 mod variables;
 
@@ -29,13 +30,14 @@ pub use self::labels::Labels;
 pub use self::noop::{Noop, NoopOutcome};
 pub use self::options::{
     After, CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, DEFAULT_GRACE, DEFAULT_UMASK, FOR_GET_FOLDER,
-    FOR_GET_VARIABLE, IMAGE_INPUT, IN_START_FOLDER, LOCAL_RUN_LABEL, MACHINE_CREDENTIALS_VARIABLE,
-    MIRROR_ROOT, MemorySize, Options, PROGRAM_VARIABLE, ResultsInput, SCRIPTS_VARIABLE,
-    STDIN_INPUT, Settings, Start, THREADS_VARIABLE, TRANSFER_ENTRY, TRANSFER_TIMEOUT_VARIABLE,
-    UMASK_VARIABLE, VARIABLES_FILE, WORKDIR_INPUT,
+    FOR_GET_VARIABLE, IMAGE_INPUT, IN_START_FOLDER, LAST_SAVE_TIME, LOCAL_RUN_LABEL,
+    MACHINE_CREDENTIALS_VARIABLE, MIRROR_ROOT, MemorySize, Options, PROGRAM_VARIABLE, ResultsInput,
+    SCRIPTS_VARIABLE, STDIN_INPUT, Settings, Start, THREADS_VARIABLE, TRANSFER_ENTRY,
+    TRANSFER_TIMEOUT_VARIABLE, UMASK_VARIABLE, VARIABLES_FILE, WORKDIR_INPUT,
 };
 pub use self::placeholders::{PATH_BYTES, PlaceholderValues, input_placeholder, substitute};
 pub use self::settings::FullDescription;
+pub use self::time_limit::{time_limit_of, with_time_limit};
 pub use self::validation::{Invalid, is_resource_name};
 pub use self::variables::{memory_variable, thread_variables};
 use crate::ids::{FileId, JobId, TaskIndex};

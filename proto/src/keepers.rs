@@ -42,8 +42,8 @@ pub struct Keeper {
     /// The target of a name, or the program, inputs and checkpoints of a job.
     pub files: Vec<NamedFile>,
     pub segments: Vec<(FileId, SegmentUse)>,
-    /// The segments and checkpoints that were replaced, and that a backup still lists. Their loss harms
-    /// nobody now.
+    /// The segments and checkpoints that were replaced, and that a backup still lists. The first
+    /// keeper also has all that an undo would need. Their loss harms nobody now.
     pub replaced: Vec<NamedFile>,
 }
 
@@ -69,6 +69,14 @@ impl Keepers {
     pub fn decode(bytes: &[u8]) -> Option<Keepers> {
         let (keepers, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[VERSION])?).ok()?;
         rest.is_empty().then_some(keepers)
+    }
+}
+
+impl Keeper {
+    /// Returns false for a job, and for the empty keeper of a cluster that has only removed data.
+    #[must_use]
+    pub fn is_name(&self) -> bool {
+        self.job.is_none() && !self.name.is_empty()
     }
 }
 

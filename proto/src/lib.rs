@@ -14,6 +14,7 @@ pub mod catalogue;
 pub mod description;
 pub mod digest;
 pub mod flow;
+pub mod gap;
 pub mod ids;
 pub mod keepers;
 pub mod layout;

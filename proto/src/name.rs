@@ -120,6 +120,13 @@ impl Pointer {
     }
 }
 
+/// Returns the key of a name's permissions. The value under that key is the name's value followed
+/// by the mode (16 bits, little-endian).
+#[must_use]
+pub fn mode_key(name: &str) -> Vec<u8> {
+    format!("mode/{name}").into_bytes()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -379,6 +379,10 @@ wire_enum! {
         Kill = 1 "kill",
         /// Report no failure of the run's tasks for 5 s: an older attempt may still succeed.
         Wait = 2 "wait",
+        /// Stop the run's task as at a cancellation, and return it. Also return all waiting tasks.
+        Requeue = 3 "requeue",
+        /// The job's tasks have a time limit of `first_task` microseconds. It may differ from the dispatch's.
+        TimeLimit = 4 "time_limit",
     }
 }
 
@@ -389,7 +393,7 @@ wire_enum! {
         Grant = 0 "grant",
         /// A job reached a final state; its tasks are neither dispatched nor kept.
         JobEnded = 1 "job_ended",
-        /// A job's priority changed, or the job was held or released.
+        /// A job's priority or time limit changed, or the job was held or released.
         JobChanged = 2 "job_changed",
         /// The weights or ranks changed; `job_offset` leads to an `owner_shares` record.
         Shares = 3 "shares",

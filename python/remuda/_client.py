@@ -148,6 +148,7 @@ class Client:
         checkpoint: the least time between two saves of `current_task().checkpoint()`.
         time_limit: for each attempt, in seconds or as "1h30m".
         retries: how often a failed task runs again. A lost worker costs no retry.
+        preemptible: running calls make room for a higher priority, and start again later.
         retry_delay: the wait before the first retry. It doubles with each further one.
         duplicate_after: a task that has run this many times as long as the median runs a second time.
         max_fails: a job stops after more failed tasks than this.

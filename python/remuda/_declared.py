@@ -58,6 +58,8 @@ class JobArguments(LimitArguments, total=False):
     hold: bool
     # Jobs with a higher priority start first [default: 0]
     priority: int | None
+    # Stop running tasks, and queue them again, if a job with a higher priority needs the room
+    preemptible: bool
     # Stop the job when more than this many tasks have failed [default: never]
     max_fails: int | None
     # Fail a task after its worker has died this often while running it [default: 5]
@@ -77,6 +79,8 @@ class ProgramArguments(TypedDict, total=False):
     writable_inputs: bool
     # Keep each task's working folder on its worker
     keep_scratch: bool
+    # With checkpoints, save unasked: at the interval while the task is frozen, and after it has stopped at SIGTERM. For programs that write their own restart files
+    autosave: bool
     # A register that tasks use
     # they prefer a machine with a copy of it
     registers: Iterable[int]
@@ -90,10 +94,12 @@ FORMS = {
     "input_paths": "switch",
     "writable_inputs": "switch",
     "keep_scratch": "switch",
+    "autosave": "switch",
     "registers": "wholes",
     "replicas": "whole",
     "hold": "switch",
     "priority": "whole",
+    "preemptible": "switch",
     "max_fails": "whole",
     "max_crashes": "whole",
     "cpus": "number",

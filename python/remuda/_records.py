@@ -36,6 +36,7 @@ class Listed(NamedTuple):
     kind: str
     length: int
     uuid: str
+    mode: int = 0
 
 
 class DebuggedCall(NamedTuple):

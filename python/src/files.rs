@@ -183,13 +183,13 @@ impl Files {
         path: OsString,
     ) -> PyResult<(Listed, Vec<Listed>)> {
         let root = pointer(&root)?;
-        let listed = |name: &[u8], node: &Node| {
+        let listed = |name: &[u8], node: &Node, mode: u16| {
             let (kind, length, file) = match node {
                 Node::File { file, length } => ("file", *length, file.to_string()),
                 Node::Folder(_) | Node::Tree { .. } => ("directory", 0, String::new()),
                 Node::Link { .. } => ("link", 0, String::new()),
             };
-            Listed { name: OsString::from_vec(name.to_vec()), kind, length, uuid: file }
+            Listed { name: OsString::from_vec(name.to_vec()), kind, length, uuid: file, mode }
         };
         let node = match self.0.run(py, move |client| client.resolve(root, &path.into_vec()))? {
             Resolved::File { file, length, .. } => Node::File { file, length: length.unwrap_or(0) },
@@ -197,7 +197,10 @@ impl Files {
             Resolved::Link(target) => Node::Link { target },
         };
         let entries = if let Node::Folder(folder) = &node { folder.entries() } else { &[] };
-        Ok((listed(b"", &node), entries.iter().map(|it| listed(&it.name, &it.node)).collect()))
+        Ok((
+            listed(b"", &node, 0),
+            entries.iter().map(|it| listed(&it.name, &it.node, it.mode)).collect(),
+        ))
     }
 
     /// Returns the target and the version of a name.

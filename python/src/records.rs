@@ -41,7 +41,7 @@ record!(Summary {
 
 record!(Outcome { start: u64, end: u64, state: &'static str, cause: &'static str, exit_code: i32 });
 
-record!(Listed { name: OsString, kind: &'static str, length: u64, uuid: String });
+record!(Listed { name: OsString, kind: &'static str, length: u64, uuid: String, mode: u16 });
 
 record!(DebuggedCall {
     job: String,

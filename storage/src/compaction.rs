@@ -20,6 +20,7 @@ use crate::logic::writes::PutError;
 use crate::reader::Soundness;
 use crate::recovery::remove_unrecorded;
 use crate::reserve::Purpose;
+use crate::space::Erasure;
 use crate::table::decode_table;
 use crate::volume::{
     Batch, BlockLocation, Bytes, Check, Draft, Entry, Extent, Record, RecordBody, scan,
@@ -65,6 +66,7 @@ impl Disk {
     /// Does one bounded step of background work: writes deletes for damaged blocks, or compacts.
     /// Returns true if there may be more work.
     pub fn upkeep(&mut self) -> bool {
+        self.follow_erasure();
         if !self.has_upkeep() {
             return false;
         }
@@ -84,6 +86,34 @@ impl Disk {
         self.has_upkeep()
     }
 
+    /// Begins or ends the work for an admin's order.
+    fn follow_erasure(&mut self) {
+        let before = *self.shared.erasure.lock();
+        let next = match before {
+            Erasure::Ordered => {
+                self.is_stalled = false;
+                self.roll().map_or(Erasure::Failed, |()| Erasure::Below(self.tail.volume))
+            }
+            Erasure::Below(end) => match self.space.first_with_dead_bytes(end) {
+                None => Erasure::Finished,
+                Some(volume) if self.space.is_given_up(volume) => Erasure::Failed,
+                Some(_) if self.is_stalled || self.has_failed => Erasure::Failed,
+                Some(_) => before,
+            },
+            _ => return,
+        };
+        // A new order may have come meanwhile.
+        let mut erasure = self.shared.erasure.lock();
+        if *erasure == before {
+            *erasure = next;
+        }
+    }
+
+    fn victim_for_erasure(&self) -> Option<u32> {
+        let Erasure::Below(end) = *self.shared.erasure.lock() else { return None };
+        self.space.first_with_dead_bytes(end)
+    }
+
     /// Registers `alarm`, which is called when a read finds a damaged block and so creates work for
     /// [`Disk::upkeep`]. Only the first registration takes effect.
     pub fn on_damage(&self, alarm: impl Fn() + Send + Sync + 'static) {
@@ -100,6 +130,7 @@ impl Disk {
             || !self.reserve.is_whole()
             || self.victim_for_full_disk().is_some();
         is_due && !self.is_stalled && !self.has_failed
+            || matches!(*self.shared.erasure.lock(), Erasure::Ordered | Erasure::Below(_))
     }
 
     fn is_worth_sealing(&self) -> bool {
@@ -153,8 +184,8 @@ impl Disk {
                 Err(error) => return Err(error.into()),
             }
         }
-        let volume =
-            self.space.victim().or_else(|| self.victim_for_full_disk()).ok_or(Stop::Done)?;
+        let volume = self.space.victim().or_else(|| self.victim_for_full_disk());
+        let volume = volume.or_else(|| self.victim_for_erasure()).ok_or(Stop::Done)?;
         let records = self.records_of(volume).map_err(|_| Stop::Volume(volume))?;
         // The table is about to become stale, and an empty volume with a table counts as damaged.
         match self.shared.files.remove(&self.shared.table_path(volume)) {

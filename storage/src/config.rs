@@ -25,8 +25,12 @@ pub struct StorageConfig {
     pub weight: u32,
     /// The node's failure zone, such as a rack or a building. Empty if there is only one zone.
     pub zone: String,
-    /// The disk space that the node may use, in bytes; 0 means the whole file system.
+    /// The most bytes of blocks that the node takes; 0 means the whole file system.
     pub capacity_bytes: u64,
+    /// True to keep to `capacity_bytes`, although the node was above it at the upgrade to 0.5.0.
+    pub confirm_capacity: bool,
+    /// True to take the node's size in GiB as its weight.
+    pub weight_by_size: bool,
     /// The number of threads that read and verify blocks.
     pub read_threads: usize,
     /// The rate limit, in MiB/s, for sending blocks to other nodes after a ring change or a node
@@ -61,6 +65,8 @@ impl Default for StorageConfig {
             weight: 100,
             zone: String::new(),
             capacity_bytes: 0,
+            confirm_capacity: false,
+            weight_by_size: false,
             read_threads: 4,
             move_mib_per_s: 200,
             pass_period_s: 600,

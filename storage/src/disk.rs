@@ -117,6 +117,8 @@ pub struct Disk {
     /// True if the last compaction step failed. Compaction pauses until the next put, touch or
     /// delete.
     pub(crate) is_stalled: bool,
+    /// The most bytes of all blocks.
+    pub(crate) capacity_bytes: u64,
     pub(crate) buffer: Vec<u8>,
 }
 
@@ -184,6 +186,7 @@ impl Disk {
             space,
             removed,
             reserve,
+            capacity_bytes: u64::MAX,
             compaction: None,
             unlinked: BTreeSet::new(),
             recovery,
@@ -218,12 +221,17 @@ impl Disk {
         let mut present: Vec<Put> = Vec::new();
         let mut copies: Vec<Put> = Vec::new();
         let mut named: BTreeMap<BlockId, usize> = BTreeMap::new();
+        let mut room = self.capacity_bytes.saturating_sub(self.reader().counters().block_bytes);
         for put in puts {
             match self.check(&put) {
                 Err(error) => done.push(PutDone { ticket: put.ticket, result: Err(error) }),
                 Ok(true) => present.push(put),
                 Ok(false) => match named.get(&put.block).and_then(|&at| waiting.get_mut(at)) {
+                    None if put.content.len() as u64 > room => {
+                        done.push(PutDone { ticket: put.ticket, result: Err(PutError::DiskFull) });
+                    }
                     None => {
+                        room -= put.content.len() as u64;
                         self.shared.drop_if_unreadable(put.block);
                         named.insert(put.block, waiting.len());
                         waiting.push(put);

@@ -12,6 +12,7 @@
 //! See `docs/internals/decisions/storage/storage-disk.md` for the order of writes and syncs.
 
 mod append;
+mod capacity;
 mod compaction;
 pub mod config;
 pub mod disk;

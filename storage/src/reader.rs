@@ -14,11 +14,12 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use proto::digest::verify;
 use proto::ids::BlockId;
 use proto::messages::file::StorageCounters;
+use proto::messages::space::CompactState;
 use proto::status::BlockKind;
 
 use crate::index::Index;
 use crate::logic::reads::{BlockMetadata, ReadError, Verifier};
-use crate::space::VolumeUsage;
+use crate::space::{Erasure, VolumeUsage};
 use crate::volume::{ALIGNMENT, BlockLocation, Entry, Record, read_content};
 
 /// The maximum number of attempts per read. A retry is needed if compaction moves the block, which
@@ -56,6 +57,21 @@ impl std::fmt::Debug for Reader {
 }
 
 impl Reader {
+    /// Returns the state of the last order to compact, as in `compact_state`. `begins` gives a new order.
+    pub(crate) fn order_compaction(&self, begins: bool) -> u8 {
+        let mut erasure = self.shared.erasure.lock();
+        if begins {
+            *erasure = Erasure::Ordered;
+            self.shared.alarm.get().inspect(|alarm| alarm());
+        }
+        match *erasure {
+            Erasure::Unordered => CompactState::UNORDERED,
+            Erasure::Ordered | Erasure::Below(_) => CompactState::AT_WORK,
+            Erasure::Finished => CompactState::FINISHED,
+            Erasure::Failed => CompactState::FAILED,
+        }
+    }
+
     /// Reads a block and verifies its digest. A damaged block is dropped, so that it can be stored
     /// again.
     pub fn read(&self, block: BlockId) -> Result<Block, ReadError> {
@@ -176,6 +192,8 @@ pub(crate) struct Shared {
     pub(crate) put_count: AtomicU64,
     pub(crate) put_bytes: AtomicU64,
     pub(crate) damaged_count: AtomicU64,
+    /// The state of the last `compact_order`.
+    pub(crate) erasure: Mutex<Erasure>,
     /// Called when a read finds a damaged block, so that its delete record is written soon.
     pub(crate) alarm: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
@@ -190,6 +208,7 @@ impl Shared {
             put_count: AtomicU64::new(0),
             put_bytes: AtomicU64::new(0),
             damaged_count: AtomicU64::new(0),
+            erasure: Mutex::default(),
             alarm: OnceLock::new(),
         }
     }

@@ -12,18 +12,24 @@ use std::sync::Arc;
 use node::daemon::{self, Daemon, DaemonError, system};
 use node::files::RealFiles;
 use node::logic::network::Greeting;
+use node::logic::network::{NetworkEffect, NetworkEvent};
 use node::logic::updates::AlertLevel;
 use node::pool::Pool;
 use node::status::StorageStatus;
 use node::stop::Stop;
 use proto::limits;
+use proto::messages::space::{CompactOrder, CompactState};
+use proto::record::{Message, encode, set_request_id};
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
+use crate::capacity::{self, Capacity};
 use crate::config::Config;
 use crate::disk::{Disk, DiskError, DiskLimits, Reader};
 use crate::disk_thread::DiskThread;
-use crate::edge::{Done, EffectRoute, Finished, Performer, ReadBuffers, Work, disk_event};
+use crate::edge::{
+    DiskSpaceFn, Done, EffectRoute, Finished, Performer, ReadBuffers, Work, disk_event,
+};
 use crate::logic::register_changes::ChangeError;
 use crate::logic::{Effect, Event, FolderState, Registration, Storage, StorageLimits};
 use crate::registers::store::{Store, StoreError, StoreLimits};
@@ -73,7 +79,11 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
         space(&path).map_err(system("ask the file system for its free space"))?;
     let disk =
         Disk::open(Arc::new(RealFiles), &path, DiskLimits { total_bytes, ..DiskLimits::default() });
-    let disk = disk.map_err(StorageError::Disk)?;
+    let mut disk = disk.map_err(StorageError::Disk)?;
+    let reader = disk.reader();
+    let capacity = Capacity::decide(&path, &storage, reader.counters().block_bytes);
+    disk.capacity_bytes = capacity.bytes;
+    let size_gib = total_bytes.min(capacity.bytes).div_ceil(1 << 30);
     tracing::info!(
         store = %folder.store(),
         recovery = ?disk.recovery(),
@@ -100,7 +110,10 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
         incarnation: folder.incarnation(),
         store: folder.store(),
         cluster: folder.cluster().unwrap_or_default(),
-        weight: storage.weight,
+        weight: match storage.weight_by_size {
+            true => u32::try_from(size_gib).unwrap_or(u32::MAX),
+            false => storage.weight,
+        },
         capacity_bytes: match storage.capacity_bytes {
             0 => total_bytes,
             bytes => bytes,
@@ -117,14 +130,15 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
     if disk.recovery().damaged_count > 0 {
         logic.distrust_stamps();
     }
-    let measure = move || {
-        space(&path).unwrap_or_else(|error| {
+    let counted = reader.clone();
+    let measure: DiskSpaceFn = Arc::new(move || {
+        let of_file_system = space(&path).unwrap_or_else(|error| {
             tracing::warn!(%error, "the file system does not report its free space");
             (0, 0)
-        })
-    };
-    let reader = disk.reader();
-    let performer = Performer::new(reader.clone(), Arc::new(measure));
+        });
+        capacity.limit(of_file_system, counted.counters().block_bytes)
+    });
+    let performer = Performer::new(reader.clone(), measure.clone());
     let waker = daemon.network.waker();
     let disk = DiskThread::start(disk, move || waker.wake()).map_err(system("start a thread"))?;
     let waker = daemon.network.waker();
@@ -146,12 +160,24 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
         pool,
         reader,
         performer,
+        measure,
         kept: ReadBuffers::default(),
         waiting: VecDeque::new(),
         write_count,
         has_written: false,
     };
     service.run()
+}
+
+/// Returns the reply to a `compact_order`, which concerns only the disk. Returns `None` for other events.
+fn answer_order(event: &NetworkEvent<'_>, reader: &Reader) -> Option<NetworkEffect> {
+    let NetworkEvent::Record { sender, record } = event else { return None };
+    let order: CompactOrder =
+        (record.message_type() == CompactOrder::TYPE).then(|| record.read().ok())??;
+    let state = reader.order_compaction(order.begins == 1);
+    let mut reply = encode(&CompactState { state, ..CompactState::default() }, &[]);
+    set_request_id(&mut reply, record.request_id());
+    Some(NetworkEffect::Send { to: sender.peer, record: reply })
 }
 
 struct Service {
@@ -165,6 +191,7 @@ struct Service {
     pool: Pool<Done>,
     reader: Reader,
     performer: Performer,
+    measure: DiskSpaceFn,
     kept: ReadBuffers,
     /// Work that did not fit into the pool's queue.
     waiting: VecDeque<Work>,
@@ -183,8 +210,12 @@ impl Service {
             self.publish();
             let deadline = self.logic.next_deadline();
             let until = deadline.map_or(self.status_due, |deadline| deadline.min(self.status_due));
-            let delivered = self.daemon.poll(Some(until), &mut |now, event| {
-                self.logic.handle(now, Event::Network(event), &mut effects);
+            let delivered = self.daemon.poll(Some(until), &mut |now, event| match answer_order(
+                &event,
+                &self.reader,
+            ) {
+                Some(reply) => effects.push(Effect::Network(reply)),
+                None => self.logic.handle(now, Event::Network(event), &mut effects),
             });
             let now = self.daemon.clock.now();
             if delivered == 0 && deadline.is_some_and(|deadline| deadline <= now) {
@@ -209,6 +240,7 @@ impl Service {
         self.logic.set_folder(FolderState {
             write_count: self.write_count.durable(),
             is_read_only: self.daemon.folder.write_error().is_some(),
+            is_short_of_space: capacity::is_short((self.measure)()),
         });
         if let Some(text) = self.logic.take_alert() {
             tracing::warn!("{text}");

@@ -27,6 +27,18 @@ impl Volume {
     }
 }
 
+/// The progress of an admin's order to rewrite each volume that has dead records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Erasure {
+    #[default]
+    Unordered,
+    Ordered,
+    /// The volumes before this one are older than the order.
+    Below(u32),
+    Finished,
+    Failed,
+}
+
 /// The existing volumes and their live bytes.
 #[derive(Debug, Default)]
 pub(crate) struct VolumeUsage {
@@ -170,6 +182,15 @@ impl VolumeUsage {
             it.is_sealed && dead(it) > 0 && dead(it).saturating_mul(part) >= it.bytes
         });
         sealed.max_by_key(|(_, it)| dead(it)).map(|(&volume, _)| volume)
+    }
+
+    /// Returns the first volume before `end` that has dead bytes. It may be one that was given up.
+    pub(crate) fn first_with_dead_bytes(&self, end: u32) -> Option<u32> {
+        self.volumes.range(..end).find(|(_, it)| it.live < it.bytes).map(|(volume, _)| *volume)
+    }
+
+    pub(crate) fn is_given_up(&self, volume: u32) -> bool {
+        self.given_up.contains(&volume)
     }
 
     /// Stops considering an unreadable volume as worth compacting.

@@ -70,6 +70,11 @@ fn findings(cluster: &Cluster, job: JobId) -> Vec<Finding> {
         text: format!("outputs of finished tasks wait for storage: {}", found.text),
         too_large: None,
     });
+    let delay = reasons.iter().find(|found| found.reason == "retry_delay").map(|_| Finding {
+        code: Code::Waiting,
+        text: "failed tasks wait for their retry delay".to_owned(),
+        too_large: None,
+    });
     let stuck = reasons.iter().find(|found| STUCK.contains(&found.reason)).map(|found| {
         let advice = found.advice.as_ref().map(|advice| format!("; {advice}")).unwrap_or_default();
         Finding {
@@ -78,5 +83,5 @@ fn findings(cluster: &Cluster, job: JobId) -> Vec<Finding> {
             too_large: (found.reason == "too_large").then(|| found.words.clone()),
         }
     });
-    [loss, storage, stuck].into_iter().flatten().collect()
+    [loss, storage, delay, stuck].into_iter().flatten().collect()
 }

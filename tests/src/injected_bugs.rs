@@ -96,6 +96,10 @@ mistakes! {
     ImpatientUpload = "impatient-upload" Pipeline "because storage was away or full",
     /// A submission loses its delay before retries.
     LostDelay = "lost-delay" Pipeline "a retry waits for its delay",
+    /// An urgent task reaches the balancer with twice its CPUs.
+    GreedyPreemption = "greedy-preemption" Pipeline "no more tasks are preempted than needed",
+    /// A worker reports a preempted attempt as lost.
+    CostlyPreemption = "costly-preemption" Pipeline "a preemption costs no attempt",
     /// A concurrency limit reaches the balancer one too high.
     LooseLimit = "loose-limit" Pipeline "no more tasks run than a limit allows",
     /// An auxiliary treats the group's epoch as its own.

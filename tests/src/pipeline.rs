@@ -192,6 +192,7 @@ fn plan(rng: &mut Rng, place: usize, number: u128, may_write: bool) -> JobPlan {
         lends: noop.seed.is_multiple_of(5),
         retry_delay: (retries > 0 && noop.seed % 23 < 6).then_some(Duration::from_millis(500)),
         batch_size: if noop.seed % 29 < 4 { 16 } else { 0 },
+        is_preemptible: noop.seed % 29 > 18,
         reuses: may_write && noop.seed % 13 < 3,
         ..JobPlan::new(job, after, noop, 1_000)
     }

@@ -64,6 +64,10 @@ pub(crate) struct JobPlan {
     pub(crate) at_most: Option<u64>,
     /// The factor of `--duplicate-after`, or 0.
     pub(crate) duplicate_after: u32,
+    pub(crate) priority: i32,
+    pub(crate) is_preemptible: bool,
+    /// The CPUs of each task.
+    pub(crate) cpus: u32,
     /// True if it has two sizes of memory, and some tasks need the second.
     pub(crate) has_two_sizes: bool,
     /// True if it is held for good, and a client saves checkpoints in place of its tasks.
@@ -96,6 +100,9 @@ impl JobPlan {
             retry_of: None,
             at_most: None,
             duplicate_after: 0,
+            priority: 0,
+            is_preemptible: false,
+            cpus: 1,
             has_two_sizes: false,
             has_checkpoints: false,
         }
@@ -122,6 +129,8 @@ impl JobPlan {
             memory_bytes,
             is_held: self.has_checkpoints,
             retries: self.retries,
+            priority: self.priority,
+            cpu_milli: self.cpus * 1_000,
             // Faults may kill workers any number of times.
             max_crashes: 1_000,
             resources: (self.gpus > 0).then(|| ("gpu".to_owned(), self.gpus)).into_iter().collect(),
@@ -137,6 +146,7 @@ impl JobPlan {
         options.retry_delay = self.retry_delay;
         options.batch_size = self.batch_size;
         options.duplicate_after = self.duplicate_after;
+        options.is_preemptible = self.is_preemptible;
         options.second_memory_bytes = second_memory_bytes;
         options.checkpoint = self.has_checkpoints.then_some(Duration::ZERO);
         let short = "a noop description is short";
@@ -160,6 +170,8 @@ impl JobPlan {
                 _ => self.releases,
             },
             retry_delay: self.retry_delay.filter(|_| planted != Some(InjectedBug::LostDelay)),
+            cpus: self.cpus
+                + u32::from(planted == Some(InjectedBug::GreedyPreemption) && self.priority > 0),
             needs_success: self.needs_success && planted != Some(InjectedBug::PassedFailure),
             at_most: self
                 .at_most

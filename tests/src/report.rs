@@ -146,6 +146,8 @@ happenings! {
     WorkersMoved = "workers moved",
     /// Dispatched tasks that another group had dispatched before.
     DispatchedAfterMove = "tasks dispatched after a move",
+    /// Running tasks that made room for others.
+    Preempted = "tasks preempted",
     /// Tasks that a restarted worker reported as running when it died.
     CrashedTasks = "tasks crashed",
     /// Tasks that two attempts finished, with the later completion discarded by the masters.

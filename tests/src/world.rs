@@ -38,6 +38,7 @@ use crate::checkers::leaders::Leaders;
 use crate::checkers::locks::LockHolders;
 use crate::checkers::names::Names;
 use crate::checkers::order::Order;
+use crate::checkers::preemption::Preemption;
 use crate::checkers::revocations::Revocation;
 use crate::checkers::transfers::Transfers;
 use crate::checkers::{Violation, check};
@@ -137,6 +138,7 @@ pub(crate) struct World {
     names: Names,
     dispatches: DispatchChecker,
     order: Order,
+    preemption: Preemption,
     attempts: Attempts,
     lock_holders: LockHolders,
     revocation: Revocation,
@@ -229,6 +231,7 @@ impl World {
             names: Names::default(),
             dispatches: DispatchChecker::default(),
             order: Order::default(),
+            preemption: Preemption::default(),
             attempts: Attempts::default(),
             lock_holders: LockHolders::default(),
             revocation: Revocation::default(),
@@ -294,6 +297,7 @@ impl World {
                 for plan in jobs {
                     self.jobs.get_or_insert_default().planned(plan);
                     self.order.planned(plan);
+                    self.preemption.planned(plan);
                 }
             }
             ProcessSpec::Balancer { .. } => self.balancers.push(id),

@@ -26,6 +26,7 @@ pub mod inputs;
 mod live;
 pub mod logic;
 mod machine;
+mod owner_requests;
 pub mod progress;
 mod resources;
 pub mod running;

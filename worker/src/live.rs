@@ -13,6 +13,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use node::logic::refusal::Refusal;
+use proto::gap::END_BYTES;
 use proto::limits::OUTPUT_CHUNK_BYTES;
 use proto::messages::task::{ActivityList, ActivityQuery, OutputChunk, OutputPull, TaskActivity};
 use proto::record::{Envelope, Message, Record, RecordError, encode};
@@ -22,7 +23,6 @@ use rustix::fs::OFlags;
 
 use crate::progress::{self, Progress};
 use crate::running::{Running, RunningTask};
-use crate::runtime::END_BYTES;
 use crate::secrets::Secrets;
 
 /// The progress value of a task that reports no progress.
@@ -99,10 +99,23 @@ fn printed(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal> {
         let text = format!("this worker does not execute task {task} of job {job}");
         return Err(refused(ErrorCode::NotFound, text));
     };
-    // Serve only the first `END_BYTES`: later bytes may end up in the middle part, which is
-    // discarded.
-    let left = END_BYTES.saturating_sub(pull.offset).min(OUTPUT_CHUNK_BYTES as u64);
-    let content = read_masked(path(&found), pull.offset, left as usize, &found.secrets);
+    let path = path(&found);
+    let mut offset = pull.offset;
+    // Earlier clients expect only bytes that the stored stream has at the same offsets.
+    let end = if pull.follows_end == 1 { u64::MAX } else { END_BYTES };
+    let longest = end.saturating_sub(offset).min(OUTPUT_CHUNK_BYTES as u64) as usize;
+    // A chunk does not cross the end of the head, behind which bytes may be dropped.
+    let in_head = END_BYTES.checked_sub(offset).filter(|left| *left > 0);
+    let longest = in_head.map_or(longest, |left| longest.min(left as usize));
+    let mut content = read_masked(path, offset, longest, &found.secrets);
+    // This look comes after the read, because the slot may drop bytes at any time.
+    if longest > 0
+        && let Some(dropped) = dropped_middle(path).filter(|dropped| dropped.contains(&offset))
+    {
+        // The task goes on, and the first bytes of the tail are the next to go.
+        offset = dropped.end + END_BYTES / 2;
+        content = read_masked(path, offset, longest, &found.secrets);
+    }
     let content = content.map_err(|error| {
         let text = format!("cannot read the output of task {task} of job {job}: {error}");
         refused(ErrorCode::Unavailable, text)
@@ -113,10 +126,24 @@ fn printed(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal> {
         task_index: pull.task_index,
         attempt: found.attempt,
         kind: pull.kind,
-        offset: pull.offset,
+        offset,
         ..OutputChunk::default()
     };
     Ok(encode(&chunk, &[&content]))
+}
+
+/// Returns the bytes that may be missing from a stream, if its slot has punched a hole into it.
+fn dropped_middle(path: &Path) -> Option<std::ops::Range<u64>> {
+    let file = open(path).ok()?;
+    let hole = rustix::fs::seek(&file, rustix::fs::SeekFrom::Hole(0)).ok()?;
+    let length = file.metadata().ok()?.len();
+    (hole < length).then(|| END_BYTES..length.saturating_sub(END_BYTES))
+}
+
+fn open(path: &Path) -> io::Result<File> {
+    // `NONBLOCK` keeps the open from blocking on a pipe.
+    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
+    File::options().read(true).custom_flags(flags.bits().cast_signed()).open(path)
 }
 
 /// Works like [`read`], but hides secrets, and stops before an end that may become one.
@@ -131,10 +158,7 @@ fn read_masked(path: &Path, offset: u64, longest: usize, secrets: &Secrets) -> i
 
 /// Reads up to `longest` bytes of a regular file from `offset`. A missing file reads as empty.
 fn read(path: &Path, offset: u64, longest: usize) -> io::Result<Vec<u8>> {
-    // `NONBLOCK` keeps the open from blocking on a pipe.
-    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
-    let file = File::options().read(true).custom_flags(flags.bits().cast_signed()).open(path);
-    let file = match file {
+    let file = match open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(error),

@@ -41,8 +41,9 @@ use crate::inputs::sharing::Sharer;
 use crate::live;
 use crate::logic::{Effect, Event, Tenure, Worker, WorkerParams};
 use crate::machine::Meter;
+use crate::owner_requests::OwnerRequests;
 use crate::running::Running;
-use crate::runtime::{Attachment, CutOffWatch, RuntimeContext, Uploads, task_of};
+use crate::runtime::{Attachment, Cancel, CutOffWatch, RuntimeContext, Uploads, task_of};
 use crate::slots::Slots;
 use crate::spawn::disown_tasks_of_other_copy;
 use crate::spawn::{HelperProgram, OWNER, Spawner, TaskUser, left_running, program_copy};
@@ -181,6 +182,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     }
     let running = context.running.clone();
     let inputs = context.inputs.clone();
+    let owner_requests = OwnerRequests::new(context.client.clone(), running.clone(), waker.clone());
     let slots = Slots::start(setting.slot_count, &context, move || waker.wake());
     let slots = slots.map_err(system("start a thread for each slot"))?;
     let checked = context.clone();
@@ -199,6 +201,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         inputs,
         prefetcher,
         locator,
+        owner_requests,
         sharer,
         memory_limits,
         crash_reports: Some(crash_reports),
@@ -304,6 +307,7 @@ struct Service {
     inputs: Inputs,
     prefetcher: Prefetcher,
     locator: Locator,
+    owner_requests: OwnerRequests,
     sharer: Sharer,
     /// The name of the method that enforces memory limits.
     memory_limits: &'static str,
@@ -368,6 +372,12 @@ impl Service {
             {
                 effects.push(Effect::Network(answer));
             }
+            while let Some(served) = self.owner_requests.next_served() {
+                if let Some(event) = served.event {
+                    self.logic.handle(self.daemon.clock.now(), event, &mut effects);
+                }
+                effects.push(Effect::Network(served.reply));
+            }
             self.perform(&mut effects, stop)?;
             if let Some(crash_reports) =
                 self.crash_reports.take_if(|_| !self.logic.has_unacknowledged_crashes())
@@ -392,7 +402,7 @@ impl Service {
                 if matches!(&event, NetworkEvent::Record { record, .. } if is_notice(record)) {
                     logic.handle(now, Event::Reminded, &mut effects);
                 }
-                if !self.sharer.take(&event) {
+                if !self.sharer.take(&event) && !self.owner_requests.take(&event) {
                     match answer(&event, running, logic) {
                         Some(answer) => effects.push(Effect::Network(answer)),
                         None if locator.take(&event) => {}
@@ -463,7 +473,11 @@ impl Service {
                     self.slots.grow(slot + 1).map_err(system("start a thread for a lent slot"))?;
                     self.slots.execute(slot, spec, tasks, attempt, devices);
                 }
-                Effect::Cancel { slot } => self.slots.cancel(slot),
+                Effect::Cancel { slot } => _ = self.slots.token(slot).map(Cancel::cancel),
+                Effect::Requeue { slot } => _ = self.slots.token(slot).map(Cancel::requeue),
+                Effect::SetTimeLimit { slot, limit } => {
+                    self.slots.token(slot).inspect(|token| token.set_time_limit(limit));
+                }
                 Effect::ReleaseOutputs => self.context.uploads.retain(|id| {
                     self.logic.held().holds(id.job, &(id.task.0..id.task.0 + 1), id.attempt)
                 }),

@@ -174,6 +174,8 @@ impl Slots {
         assert_eq!(slot.left, 0, "slot {number} has tasks");
         let Some(thread) = &slot.thread else { return };
         let cancel = Cancel::new(thread.thread().clone());
+        // A runtime may still have the description of an earlier dispatch.
+        cancel.set_time_limit(spec.description.time_limit.unwrap_or_default());
         slot.cancel = Some(cancel.clone());
         slot.left = tasks.end - tasks.start;
         slot.has_batch = spec.options.batch_size > 0;
@@ -188,12 +190,10 @@ impl Slots {
         slot.shared.changed.notify_one();
     }
 
-    /// Cancels a slot's current task and skips the rest of its piece.
-    pub fn cancel(&self, number: u32) {
-        if let Some(cancel) = self.slots.get(number as usize).and_then(|slot| slot.cancel.as_ref())
-        {
-            cancel.cancel();
-        }
+    /// Returns the token of a slot's piece. A cancellation ends its current task, and skips the rest.
+    #[must_use]
+    pub fn token(&self, number: u32) -> Option<&Cancel> {
+        self.slots.get(number as usize)?.cancel.as_ref()
     }
 
     /// Cancels every task because the worker is stopping.
@@ -552,7 +552,7 @@ mod tests {
         let Event::TakenBack { slot: 0, tasks } = taken_back else { panic!("{taken_back:?}") };
         assert_eq!(tasks, 6..9);
         assert!(fixture.slots.take_back().is_none());
-        fixture.slots.cancel(0);
+        fixture.slots.token(0).unwrap().cancel();
         let (ends, given_up) = fixture.wait(1, 0);
         assert!(ends[0].task.0 == 5 && ends.len() == 1 && given_up.is_empty());
     }
@@ -590,7 +590,7 @@ mod tests {
         fixture.slots.execute(1, spec(Runtime::Noop(Noop::default())), 0..1, 1, Vec::new());
         assert_eq!(fixture.wait(1, 0).0[0].slot, 1);
         assert!(fixture.slots.next_deadline().is_some(), "a piece of several tasks is out");
-        fixture.slots.cancel(0);
+        fixture.slots.token(0).unwrap().cancel();
         let (ends, given_up) = fixture.wait(0, 1);
         // The slot may have been cancelled before it started the first task.
         assert!(ends.len() <= 1 && given_up == [0]);

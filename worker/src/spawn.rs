@@ -10,6 +10,7 @@
 
 pub(crate) mod account;
 mod foreground;
+mod frozen;
 mod home;
 pub(crate) mod host_files;
 mod launch;
@@ -48,12 +49,13 @@ use rustix::process::{
 use crate::cgroup::{Cgroup, Cgroups, PidsCgroup, PidsCgroups};
 use crate::runtime::TemporaryFolders;
 pub use foreground::{FOREGROUND_ENTRY, foreground_main};
+pub(crate) use frozen::Frozen;
 use node::process::ProcessHandle;
 pub(crate) use pipes::{await_copying, named_pipe};
 use processes::PID_FILE;
 pub use processes::children;
 use room::Room;
-pub(crate) use root::{Root, resolve};
+pub(crate) use root::{Root, has_mount_namespaces, resolve};
 pub use starter::helper_main;
 pub(crate) use user::OWNER;
 pub use user::TaskUser;
@@ -259,6 +261,11 @@ impl Spawner {
     /// Returns a spawner that shares the helpers, and starts processes in this root.
     pub(crate) fn in_root(&self, root: Root) -> Spawner {
         Spawner { root: Some(root), ..self.clone() }
+    }
+
+    /// Returns a spawner whose processes also see each first path at the second one.
+    pub(crate) fn with_bound(&self, bound: Vec<(PathBuf, PathBuf)>) -> Spawner {
+        self.in_root(Root { bound, ..self.root.clone().unwrap_or_default() })
     }
 
     /// Runs a command on the terminal of this process, without a helper and without limits.

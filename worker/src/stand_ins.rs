@@ -191,13 +191,13 @@ impl StandIns {
     fn perform(&mut self, now: Instant, at: usize, effect: Effect) {
         let StandIn { network, timers, .. } = &mut self.all[at];
         match effect {
-            Effect::ReleaseOutputs | Effect::Configure { .. } => {}
+            Effect::ReleaseOutputs | Effect::Configure { .. } | Effect::SetTimeLimit { .. } => {}
             Effect::Network(effect) => network.perform(effect),
             Effect::Start { slot, spec, tasks, attempt, .. } => match spec.description.runtime {
                 RuntimeKind::Noop(noop) => timers.start(now, slot, (&spec, noop), tasks),
                 _ => self.start_thread(at, slot, spec, tasks, attempt),
             },
-            Effect::Cancel { slot } => timers.cancel(slot),
+            Effect::Cancel { slot } | Effect::Requeue { slot } => timers.cancel(slot),
             Effect::Join { cluster } => {
                 network.set_cluster(cluster);
                 self.joined_count += 1;

@@ -62,6 +62,18 @@ pub fn set(
     Ok(client.notify_of_drain(workers)?)
 }
 
+/// Tells workers to stop the tasks that have checkpoints or can be preempted, and to queue them again.
+/// Returns a sentence for each worker that has not confirmed that.
+pub fn requeue(client: &Client, roster: &Roster, workers: &[NodeSummary]) -> Result<Vec<String>> {
+    let mut direct = client.workers()?;
+    let all = std::iter::once(0..u64::MAX).collect::<Vec<_>>();
+    let failure = |worker: &NodeSummary| {
+        let reason = direct.requeue(&worker.address, None, &all).err()?;
+        Some(format!("{} keeps its tasks: {reason}", described(roster, worker)))
+    };
+    Ok(workers.iter().filter_map(failure).collect())
+}
+
 /// Waits for drained workers. Returns a sentence about the first that has not confirmed the drain.
 pub fn wait(
     client: &Client,

@@ -4,6 +4,7 @@
 //! once its `Stop` is requested. They use the types of `client`, so they are not part of the stable API.
 
 pub mod backup;
+pub mod compaction;
 pub mod drain;
 pub mod keys;
 pub mod masters;

@@ -290,6 +290,22 @@ impl Cluster {
         let name = name.to_owned();
         self.call(move |it| it.remove_name(&name)).await
     }
+
+    /// Measures who and what uses the space.
+    pub async fn space_use(&self) -> Result<crate::view::SpaceUse> {
+        self.call(|it| it.space_use()).await
+    }
+
+    /// Lists the names and jobs that can be brought back, the newest first.
+    pub async fn removed(&self) -> Result<Vec<crate::view::Removed>> {
+        self.call(|it| it.removed()).await
+    }
+
+    /// Brings a name or a job back; see [`crate::blocking::Cluster::undo`].
+    pub async fn undo(&self, text: &str) -> Result<crate::view::Removed> {
+        let text = text.to_owned();
+        self.call(move |it| it.undo(&text)).await
+    }
 }
 
 /// # Locks, values and registers

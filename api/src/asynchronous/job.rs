@@ -175,6 +175,17 @@ impl Job {
         self.call(move |it| it.set_priority(priority)).await
     }
 
+    /// Changes the time limit of each attempt. For running tasks it counts from their start.
+    pub async fn set_time_limit(&self, limit: std::time::Duration) -> Result<JobStatus> {
+        self.call(move |it| it.set_time_limit(limit)).await
+    }
+
+    /// Stops those of these tasks that run, and queues them again; see [`blocking::Job::requeue`].
+    pub async fn requeue(&self, tasks: impl IntoIterator<Item = Range<u64>>) -> Result<usize> {
+        let tasks: Vec<_> = tasks.into_iter().collect();
+        self.call(|it| it.requeue(tasks)).await
+    }
+
     /// Removes one job that has ended, with its results; see [`blocking::Job::forget`] for retries.
     pub async fn forget(&self) -> Result<JobStatus> {
         self.call(blocking::Job::forget).await

@@ -49,6 +49,10 @@ impl Job {
                 }
                 Ok(client.output_of_attempt(task, meant, path)?)
             }
+            None if stored.is_empty() && attempt.is_none() && !whole.summary().state.is_final() => {
+                Err(error
+                    .with_hint(format!("while it runs, its files are at job:{job}/{task}@now")))
+            }
             None if stored.is_empty() => Err(error),
             None => {
                 let addresses = Vec::from_iter(stored.iter().map(address)).join(", ");

@@ -37,6 +37,12 @@ impl Cluster {
     /// Writes a file of any size to `target`, in order. Returns a remark if a part of a task's
     /// output is missing.
     pub fn read_into(&self, source: &Source, target: &mut dyn Write) -> Result<Vec<String>> {
+        if let Root::Job(job) = &source.root
+            && let Some(place) = task_and_path(&source.path)?.filter(|it| it.attempt.is_some())
+            && let Some(mut running) = self.job(job)?.running_path(place)?
+        {
+            return running.read_into(target).map(|()| Vec::new());
+        }
         // The exit codes of `remuda cat` are released.
         let content = self.content(source, ErrorKind::Other)?;
         content.read_into(0..u64::MAX, target)?;

@@ -5,6 +5,7 @@ use std::ops::Range;
 use client::logic::jobs::{Change, JobSelector};
 use client::{ClientError, Part};
 use proto::ids::{JobId, TaskIndex};
+use proto::messages::running::JobLimit;
 use proto::status::ErrorCode;
 
 use super::job::Job;
@@ -46,6 +47,48 @@ impl Job {
     /// Changes the job's priority.
     pub fn set_priority(&self, priority: i32) -> Result<JobStatus> {
         self.change(Change::Priority(priority))
+    }
+
+    /// Changes the time limit of each attempt. For running tasks it counts from their start.
+    pub fn set_time_limit(&self, limit: std::time::Duration) -> Result<JobStatus> {
+        let time_limit_us = u64::try_from(limit.as_micros()).unwrap_or(u64::MAX);
+        self.change_parts(|part| {
+            let limit = JobLimit { job_uuid: part.to_wire(), time_limit_us, ..JobLimit::default() };
+            self.client().ask(&limit, &[]).map(drop)
+        })
+    }
+
+    /// Stops those of these tasks that run, and queues them again. They get their grace period to save a
+    /// checkpoint, and lose no attempt. Returns their number.
+    pub fn requeue(&self, tasks: impl IntoIterator<Item = Range<u64>>) -> Result<usize> {
+        self.refuse_shared_name()?;
+        let client = self.client();
+        let whole = self.whole()?;
+        let tasks = node::logic::ranges::joined(tasks);
+        let mut workers = client.workers()?;
+        let mut count = 0;
+        for part in whole.open_parts() {
+            if !client.describe_fully(part.id())?.0.options().may_requeue() {
+                return Err(Error::invalid(
+                    "the job has no --checkpoint, so its tasks would lose their work",
+                )
+                .with_hint("to start them anew, cancel and retry them"));
+            }
+            let position = whole.position_of(part.id()).unwrap_or_default();
+            let found = workers.activities(Some(part.id()))?;
+            for (worker, running) in found.tasks {
+                let task = running.task.0;
+                let number = whole.counted_number(position, task);
+                if number.is_some_and(|number| tasks.iter().any(|run| run.contains(&number))) {
+                    let only = std::iter::once(task..task + 1).collect::<Vec<_>>();
+                    workers
+                        .requeue(&worker.address, Some(part.id()), &only)
+                        .map_err(Error::failed)?;
+                    count += 1;
+                }
+            }
+        }
+        Ok(count)
     }
 
     /// Removes one job that has ended, with its results. For a handle that was found by a name, that

@@ -13,6 +13,7 @@ use proto::status::OutputKind;
 use super::cluster::Cluster;
 use super::files::{check_name, is_link, refuse_used};
 use super::job::Job;
+use super::running_files::SNAPSHOT;
 use crate::error::{Error, ErrorKind, Result};
 use crate::requests::source::{Root, Source, task_and_path};
 use crate::requests::transfer::{Stored, Transferred};
@@ -123,6 +124,9 @@ impl Job {
                 empty,
             ));
         };
+        if let Some(mut running) = self.running_path(place)? {
+            return running.download(to).map(|()| remarks([SNAPSHOT.to_owned()], None));
+        }
         let mut notes = Vec::from_iter(self.part_note()?);
         let output = match self.output_at(place, &mut notes)? {
             OutputAt::One(output) => output,
@@ -153,6 +157,9 @@ impl Job {
         let Some(place) = task_and_path(path)? else {
             return Ok(self.output_sizes()?.iter().map(|it| Entry::of_task(it.task)).collect());
         };
+        if let Some(mut running) = self.running_path(place)? {
+            return running.list();
+        }
         if place.attempt == Some(b"") && place.path.is_empty() {
             let attempts = self.client().stored_attempts(&self.whole()?, place.task)?;
             return Ok(attempts

@@ -1,9 +1,11 @@
 //! Submits retries.
 
-use client::Notes;
 use client::internal::Code;
-use proto::description::{DEFAULT_CPU_MILLI, DEFAULT_GRACE, Start, THREADS_VARIABLE};
-use proto::ids::JobId;
+use client::{Notes, RetryDraft};
+use proto::description::{
+    DEFAULT_CPU_MILLI, DEFAULT_GRACE, Start, THREADS_VARIABLE, WORKDIR_INPUT,
+};
+use proto::ids::{FileId, JobId};
 
 use super::job::Job;
 use super::last_writes::await_cancelled;
@@ -11,6 +13,11 @@ use crate::error::{Error, Result};
 use crate::front_end::FrontEnd;
 use crate::requests::retry::Retry;
 use crate::submission::name_inputs;
+
+const UNCONFIRMED: &str = "not every worker has confirmed that the cancelled tasks have stopped";
+const OVERLAP: &str =
+    "two attempts may write into the folder of --in-place at once: check its files";
+const UNSAVED: &str = "the retry may miss their last save";
 
 /// # Retrying
 impl Job {
@@ -40,6 +47,7 @@ impl Job {
         } else if draft.options.mirrored.is_some() {
             notes.push(format!("the files of this retry stay in the cluster: fetch them with `remuda get job:{job} FOLDER`; `remuda run --resume` does not know them"));
         }
+        let unrepaired = draft.options.checkpoint.map(|_| draft.clone());
         let settings = &mut draft.description;
         // A request for one CPU set this variable. For any other number, the workers set it.
         if settings.cpu_milli == DEFAULT_CPU_MILLI
@@ -64,14 +72,21 @@ impl Job {
         if retry.front_end != FrontEnd::Http {
             draft.look_in_place();
         }
+        let is_in_place = matches!(draft.options.start, Start::InPlace(_));
+        if is_in_place || unrepaired.is_some() && !retry.is_fresh {
+            let grace = draft.options.grace.unwrap_or(DEFAULT_GRACE);
+            let doubt = if is_in_place { OVERLAP } else { UNSAVED };
+            let is_sure = await_cancelled(&client, &whole, grace)?;
+            notes.extend((!is_sure).then(|| format!("{UNCONFIRMED}, so {doubt}")));
+        }
         if retry.is_fresh && draft.options.checkpoint.is_some() {
             draft.options.fresh_from = Some(job);
+            draft.options.checkpoint_version = None;
         } else {
-            notes.extend(client.checkpoint_notes(self.id, &draft)?);
-        }
-        if matches!(draft.options.start, Start::InPlace(_)) {
-            let grace = draft.options.grace.unwrap_or(DEFAULT_GRACE);
-            notes.extend(await_cancelled(&client, &whole, grace)?);
+            if let Some(unrepaired) = &unrepaired {
+                draft.options.checkpoint_version = self.kept_version(retry, unrepaired, &draft)?;
+            }
+            notes.extend(self.checkpoint_notes(&draft)?);
         }
         let second = draft.options.second_memory_bytes;
         client.submit_retry(draft, job)?;
@@ -83,6 +98,51 @@ impl Job {
         let mut coded = Notes::default();
         coded.push(Code::Retry, notes.iter().map(|it| retry.front_end.spell(it)));
         Ok(Some(Job { notes: coded.into(), ..self.cluster.job_with_id(job.to_uuid()) }))
+    }
+
+    /// Returns the version of the checkpoints that a retry goes on from, if that is not its own.
+    fn kept_version(
+        &self,
+        retry: &Retry,
+        unrepaired: &RetryDraft,
+        draft: &RetryDraft,
+    ) -> Result<Option<FileId>> {
+        let earlier = unrepaired.own_checkpoint_version()?;
+        let own = draft.own_checkpoint_version()?;
+        let kept = unrepaired.options.checkpoint_version;
+        if !retry.keeps_checkpoints {
+            return Ok(kept.filter(|_| own == earlier));
+        }
+        let workdir = |draft: &RetryDraft| {
+            draft.description.inputs.iter().find(|input| input.name == WORKDIR_INPUT).cloned()
+        };
+        if workdir(draft) != workdir(unrepaired) {
+            return Err(Error::invalid(
+                "a checkpoint has the old working folder, which would hide the new one",
+            )
+            .with_hint("pass the repaired program with --script"));
+        }
+        // A retry that has started fresh by mistake may lie in between. The longest run counts.
+        let saved = self.client().checkpoints(self.id, 0..u64::MAX)?;
+        let longest = saved.iter().filter(|it| it.is_foreign == 0).max_by_key(|it| it.work_us);
+        let version = longest.map(|it| it.version_uuid.into()).or(kept).unwrap_or(earlier);
+        Ok(Some(version).filter(|version| *version != own))
+    }
+
+    fn checkpoint_notes(&self, draft: &RetryDraft) -> Result<Vec<String>> {
+        let client = self.client();
+        let notes = client.checkpoint_notes(self.id, draft)?;
+        if notes.is_empty() || client.credentials().is_none() {
+            return Ok(notes);
+        }
+        let owner = self.summary()?.owner;
+        if client.caller(&client::owner::of_this_process())?.name == owner {
+            return Ok(notes);
+        }
+        Ok(vec![format!(
+            "this retry is yours, so it gets no checkpoint of {owner}; to move a running task, use \
+             `remuda update JOB --requeue`"
+        )])
     }
 
     /// Warns if a retry takes its name from another job.

@@ -252,7 +252,8 @@ fn words_of(keys: &Keys) -> Result<Vec<String>> {
     words.extend(keys.list("command")?);
     match keys.text("shell")? {
         Some(text) if words.is_empty() => {
-            words.extend(SHELL.map(String::from).into_iter().chain([text.replace("\r\n", "\n")]))
+            let script = node::shell::with_checked_lists(&text.replace("\r\n", "\n"));
+            words.extend(SHELL.map(String::from).into_iter().chain([script]));
         }
         None if !words.is_empty() => {}
         _ => {

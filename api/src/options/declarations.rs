@@ -120,6 +120,9 @@ declare! {
         writable_inputs: Kind::Switch => job.writable_inputs, writable_inputs(bool);
         /// Keep each task's working folder on its worker
         keep_scratch: Kind::Switch => job.keep_scratch, keep_scratch(bool);
+        /// With checkpoints, save unasked: at the interval while the task is frozen, and after it has
+        /// stopped at SIGTERM. For programs that write their own restart files
+        autosave: Kind::Switch => options.autosaves, autosave(bool);
         /// A register that tasks use; they prefer a machine with a copy of it
         registers: Kind::Registers => job.registers, near_register;
     }
@@ -134,6 +137,8 @@ declare! {
         /// Jobs with a higher priority start first
         priority: Kind::Whole { least: i32::MIN as i128, most: i32::MAX as i128 }, default "0"
             => job.priority, priority(i32);
+        /// Stop running tasks, and queue them again, if a job with a higher priority needs the room
+        preemptible: Kind::Switch => options.is_preemptible, preemptible(bool);
         /// Stop the job when more than this many tasks have failed
         max_fails: Kind::Whole { least: 0, most: u64::MAX as i128 }, default "never"
             => job.max_fails, max_fails(u64);

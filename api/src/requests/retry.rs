@@ -33,6 +33,7 @@ pub struct Retry {
     pub(crate) front_end: FrontEnd,
     pub(crate) spares_done_tasks: bool,
     pub(crate) is_fresh: bool,
+    pub(crate) keeps_checkpoints: bool,
 }
 
 impl Retry {
@@ -51,6 +52,7 @@ impl Retry {
             front_end: FrontEnd::Rust,
             spares_done_tasks: false,
             is_fresh: false,
+            keeps_checkpoints: false,
         }
     }
 
@@ -82,6 +84,12 @@ impl Retry {
     /// Starts the tasks from nothing, and not from their checkpoints.
     pub fn fresh(&mut self, is_fresh: bool) -> &mut Retry {
         self.is_fresh = is_fresh;
+        self
+    }
+
+    /// Lets the tasks go on from their checkpoints, although the program, arguments or variables change.
+    pub fn keep_checkpoints(&mut self, keeps: bool) -> &mut Retry {
+        self.keeps_checkpoints = keeps;
         self
     }
 

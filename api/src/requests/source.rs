@@ -15,7 +15,8 @@ use crate::error::{Error, Result};
 /// The address of a file or folder in the cluster.
 ///
 /// Its text is that of the command line: `name:NAME[/PATH]`, `file:UUID[/PATH]`, or
-/// `job:JOB[/TASK[/PATH]]` for outputs. `TASK@N` selects one attempt, for reading and fetching.
+/// `job:JOB[/TASK[/PATH]]` for outputs. For reading and fetching, `TASK@N` selects one attempt, and
+/// `TASK@now` the one that runs.
 ///
 /// ```
 /// let source = remuda::Source::name("genome").join("chr1.fa");

@@ -28,6 +28,14 @@ impl Amounts {
         self
     }
 
+    /// Returns `self` without `other`.
+    pub(super) fn minus(self, other: &Amounts) -> Amounts {
+        Amounts::of(self.entries().iter().map(|&(key, amount)| ResourceAmount {
+            key,
+            amount: amount.saturating_sub(other.get(key)).into(),
+        }))
+    }
+
     /// Returns the amounts that `count` tasks need.
     #[must_use]
     pub fn times(mut self, count: u64) -> Amounts {

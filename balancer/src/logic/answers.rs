@@ -141,6 +141,11 @@ impl Balancer {
                 }
                 Some(FeedKind::JobChanged) => {
                     self.tasks.change(item.job_uuid.into(), item.priority, item.is_held == 1);
+                    if let Some(job) = self.tasks.jobs.get_mut(&item.job_uuid.into())
+                        && item.task_count > 0
+                    {
+                        job.set_time_limit(Duration(item.task_count));
+                    }
                     self.recall_held(now, item.job_uuid.into(), effects);
                 }
                 Some(FeedKind::Shares) => {

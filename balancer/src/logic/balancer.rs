@@ -20,6 +20,7 @@ use super::feed::Feed;
 use super::group_role::GroupRole;
 use super::older_attempts::OlderAttempts;
 use super::outcome_query::OutcomeQuery;
+use super::preemptions::Preemptions;
 use super::streaks::Streaks;
 use super::tasks::Tasks;
 use super::worker_queue::WorkerQueue;
@@ -104,6 +105,7 @@ pub struct Balancer {
     /// When tasks stop waiting for the locations of their inputs.
     pub(super) locality_due: Option<Instant>,
     pub(super) older: OlderAttempts,
+    pub(super) preemptions: Preemptions,
     /// The unresponsive workers that keep their tasks in place, and until when.
     pub(super) awaited: BTreeMap<NodeId, Instant>,
     pub(super) counters: Counters,
@@ -169,6 +171,7 @@ impl Balancer {
             recall_from: Instant(0),
             locality_due: None,
             older: OlderAttempts::default(),
+            preemptions: Preemptions::default(),
             awaited: BTreeMap::new(),
             counters: Counters::default(),
         }

@@ -28,7 +28,7 @@ const PLANNED_JOBS: usize = 256;
 
 /// The tasks that a plan may dispatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PlanScope {
+pub(super) enum PlanScope {
     /// For jobs with known input locations, only tasks whose inputs are on the worker's machine.
     Near,
     /// All tasks.
@@ -55,6 +55,7 @@ impl Balancer {
                 _ => self.plan_for_everyone(now, effects),
             }
             self.update_queue();
+            self.preempt(now, effects);
         }
         self.wants_recall |= !self.tasks.is_idle()
             && match replan {
@@ -189,7 +190,12 @@ impl Balancer {
     }
 
     /// Returns the jobs that a plan for these workers considers.
-    fn planned_jobs(&self, now: Instant, workers: &[WorkerView], only: PlanScope) -> Vec<JobView> {
+    pub(super) fn planned_jobs(
+        &self,
+        now: Instant,
+        workers: &[WorkerView],
+        only: PlanScope,
+    ) -> Vec<JobView> {
         let mut rooms: Vec<Resources> = workers.iter().map(|worker| worker.capacity).collect();
         rooms.sort_unstable();
         rooms.dedup();

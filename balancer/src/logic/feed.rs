@@ -172,6 +172,7 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     {
         tasks.questions.insert(item.job_uuid.into());
     }
+    let time_limit = job.and_then(|job| job.time_limit);
     let has_entries = job.is_some_and(|job| job.inputs.iter().any(|it| !it.entry.is_empty()));
     let fetches_ahead = has_entries || options.results.iter().any(|it| it.is_per_task());
     let source = job.filter(|_| !has_entries).and_then(|job| source_of(job, &options));
@@ -208,6 +209,8 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         batch_size: options.batch_size.max(1).into(),
         retry_delay: options.retry_delay,
         is_in_place: matches!(options.start, Start::InPlace(_)),
+        is_preemptible: options.is_preemptible,
+        time_limit,
         format: if is_at_risk { format.max(4) } else { format },
         waits_for_format: format > 3,
     };

@@ -4,7 +4,7 @@
 //! treats dispatched tasks that are missing as lost in transit. Only the masters know if an outcome
 //! is *final*.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use node::logic::network::{Inbound, NetworkEffect, Sender};
 use node::logic::range_set::RangeSet;
@@ -181,6 +181,11 @@ impl Balancer {
             });
             let listed;
             (listed, orders) = self.take_inventory(now, worker, own);
+            if self.may_dispatch(now) {
+                self.preemptions.prune(&self.tasks);
+                orders.extend(self.preemptions.orders_for(worker));
+                orders.extend(self.time_limits(worker));
+            }
             self.tasks.index.changed.insert(worker);
             self.older.listed(now, worker, runs, &self.tasks);
             self.miss(worker, heartbeat.deal_echo, &listed);
@@ -199,6 +204,21 @@ impl Balancer {
         };
         let record = encode(&reply, &[bytes_of(&orders)]);
         effects.push(NetworkEffect::Send { to: sender.peer, record });
+    }
+
+    /// Returns the present time limits of the jobs that a worker runs. They are repeated with each
+    /// heartbeat, so no change is missed, whichever balancer has dispatched a task.
+    fn time_limits(&self, worker: NodeId) -> impl Iterator<Item = TaskRun> {
+        let known = self.workers.get(worker).filter(|_| self.workers.reads(worker, 5));
+        let jobs = BTreeSet::from_iter(known.into_iter().flat_map(|known| &known.running));
+        jobs.into_iter().filter_map(|id| {
+            Some(TaskRun {
+                job_uuid: id.to_wire(),
+                first_task: self.tasks.job(*id)?.time_limit?.as_micros(),
+                state: Order::TimeLimit.to_wire(),
+                ..TaskRun::default()
+            })
+        })
     }
 
     /// Adopts the runs that a worker lists: this group's runs, and foreign runs whose range has

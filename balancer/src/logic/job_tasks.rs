@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use node::logic::range_set::RangeSet;
 use proto::access::OwnerId;
-use proto::description::MemorySize;
+use proto::description::{MemorySize, with_time_limit};
 use proto::ids::{Epoch, JobId, LogIndex, MachineId, NodeId};
 use proto::time::Duration;
 use proto::time::Instant;
@@ -55,6 +55,8 @@ pub struct GrantedJob<'a> {
     pub retry_delay: Option<Duration>,
     /// True if all attempts of a task write into the same folder.
     pub is_in_place: bool,
+    pub is_preemptible: bool,
+    pub time_limit: Option<Duration>,
     /// The data format that a worker should read.
     pub format: u32,
     /// True if the tasks wait while no worker reads it. Otherwise they run or fail as they did before.
@@ -110,6 +112,8 @@ pub struct JobTasks {
     /// How each worker fares with the job.
     pub(super) trials: Trials,
     pub(super) is_in_place: bool,
+    pub(super) is_preemptible: bool,
+    pub(super) time_limit: Option<Duration>,
     /// The tasks in place that were taken from a silent worker.
     pub(super) may_overlap: RangeSet,
     /// Set for a job with `--duplicate-after`.
@@ -161,6 +165,8 @@ impl JobTasks {
             at_most: job.at_most.to_vec(),
             refused_by: BTreeSet::new(),
             is_in_place: job.is_in_place,
+            is_preemptible: job.is_preemptible,
+            time_limit: job.time_limit,
             may_overlap: RangeSet::default(),
             format: job.format,
             waits_for_format: job.waits_for_format,
@@ -168,6 +174,17 @@ impl JobTasks {
             batch_size: job.batch_size,
             delays: job.retry_delay.map(|first| RetryDelays::new(first).into()),
             stragglers: (job.duplicate_after > 0).then(|| Stragglers::new(job.duplicate_after)),
+        }
+    }
+
+    /// Gives a time limit to the tasks that are dispatched from now on.
+    pub(super) fn set_time_limit(&mut self, limit: Duration) {
+        if self.time_limit != Some(limit)
+            && let Some((record, full)) = with_time_limit(&self.record, limit)
+        {
+            self.record = record;
+            self.time_limit = Some(limit);
+            self.needs.time = full.options().needed_time(self.time_limit);
         }
     }
 

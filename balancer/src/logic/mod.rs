@@ -30,6 +30,8 @@ mod other_group;
 mod outcome_query;
 mod owners;
 pub mod plan;
+mod preempting;
+mod preemptions;
 mod recalls;
 mod retry_delays;
 mod retrying;
@@ -40,6 +42,7 @@ mod tasks;
 #[cfg(test)]
 pub(crate) mod tests;
 mod trials;
+mod victims;
 mod waiting;
 mod worker_queue;
 mod workers;

@@ -164,6 +164,20 @@ impl WorkerView {
         self.owner.serves(owner)
     }
 
+    /// Counts one more task with these needs.
+    pub(super) fn add(&mut self, needs: &Resources) {
+        self.busy_count += 1;
+        self.used = self.used.plus(needs);
+    }
+
+    /// Counts one task with these needs less.
+    pub(super) fn remove(&mut self, needs: &Resources) {
+        self.busy_count = self.busy_count.saturating_sub(1);
+        self.used.cpu_milli = self.used.cpu_milli.saturating_sub(needs.cpu_milli);
+        self.used.memory_bytes = self.used.memory_bytes.saturating_sub(needs.memory_bytes);
+        self.used.resources = self.used.resources.minus(&needs.resources);
+    }
+
     /// Returns the number of slots without a task.
     #[must_use]
     pub fn idle_slots(&self) -> u64 {
@@ -356,7 +370,10 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
 }
 
 /// Returns the next job that fits the worker, in the order that [`plan`] describes.
-fn next_job<'a>(worker: &WorkerView, jobs: &'a mut [JobView]) -> Option<&'a mut JobView> {
+pub(super) fn next_job<'a>(
+    worker: &WorkerView,
+    jobs: &'a mut [JobView],
+) -> Option<&'a mut JobView> {
     let order = |job: &JobView| {
         // The bits of a float that is not negative are ordered like its value.
         let owner = (job.owner.load.to_bits(), job.owner.served.to_bits(), job.owner.id);
@@ -372,7 +389,8 @@ fn next_job<'a>(worker: &WorkerView, jobs: &'a mut [JobView]) -> Option<&'a mut 
         Some(((job.rank, contest.resource), standing))
     };
     let mut winners = BTreeMap::new();
-    for (prize, standing) in jobs.iter().filter(|job| fits(job)).filter_map(claim) {
+    let contesting = jobs.iter().filter(|job| job.contest.is_some() && fits(job));
+    for (prize, standing) in contesting.filter_map(claim) {
         let best = winners.entry(prize).or_insert(standing);
         *best = standing.min(*best);
     }
@@ -408,10 +426,15 @@ fn share(worker: &WorkerView, job: &JobView, other_idle_count: u64) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
-    fn worker(id: u128, slot_count: u64, busy_count: u64, busy_us: f64) -> WorkerView {
+    pub(in crate::logic) fn worker(
+        id: u128,
+        slot_count: u64,
+        busy_count: u64,
+        busy_us: f64,
+    ) -> WorkerView {
         let capacity = Resources::new(1000 * slot_count, 1 << 30);
         let used = Resources::new(1000 * busy_count, 0);
         let machine = MachineId(id);
@@ -428,7 +451,12 @@ mod tests {
         }
     }
 
-    fn job(id: u128, pending_count: u64, busy_count: u64, mean_us: Option<f64>) -> JobView {
+    pub(in crate::logic) fn job(
+        id: u128,
+        pending_count: u64,
+        busy_count: u64,
+        mean_us: Option<f64>,
+    ) -> JobView {
         let needs = Resources::new(1000, 0);
         JobView {
             job: JobId(id),

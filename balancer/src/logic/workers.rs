@@ -100,8 +100,8 @@ pub(super) struct Worker {
     /// The sequence number of the last dispatch on this connection.
     pub(super) last_dispatch: u64,
     /// The job in each occupied slot, as of the last heartbeat.
-    running: Vec<JobId>,
-    /// The running tasks that may become stragglers, each with the time of its first listing.
+    pub(super) running: Vec<JobId>,
+    /// The running tasks that may become stragglers or be preempted, each with the time of its first listing.
     pub(super) watched: BTreeMap<RunningTask, Instant>,
     /// The deadline for the worker's reply to a recall.
     recall_until: Instant,
@@ -401,8 +401,8 @@ impl Workers {
         // A slot gives the tasks behind a slow one back, so a straggler is alone in its run.
         let alone = running.filter(|run| run.task_count == 1);
         let alone = alone.map(|run| (JobId::from(run.job_uuid), run.first_task, run.attempt));
-        let watched =
-            alone.filter(|it| tasks.job(it.0).is_some_and(|job| job.stragglers.is_some()));
+        let is_watched = |job: &JobTasks| job.stragglers.is_some() || job.is_preemptible;
+        let watched = alone.filter(|it| tasks.job(it.0).is_some_and(is_watched));
         worker.watched =
             watched.map(|it| (it, worker.watched.get(&it).copied().unwrap_or(now))).collect();
     }

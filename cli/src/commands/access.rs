@@ -3,6 +3,7 @@
 use client::internal::Code;
 use node::display::span;
 use proto::messages::owner::OwnerSet;
+use proto::messages::space::OwnerTransfer;
 use proto::time::Duration;
 use remuda::admin;
 use remuda::blocking::Cluster;
@@ -12,7 +13,7 @@ use terminal::failure::Failure;
 use terminal::output::human::Table;
 use terminal::output::{self, json};
 
-use crate::flags::{Access, NewToken, Revoke, SetPerson};
+use crate::flags::{Access, HandOver, NewToken, Revoke, SetPerson};
 
 /// The fewest digits that select a key or a node to revoke.
 const DIGITS: usize = 8;
@@ -79,6 +80,12 @@ pub(super) fn set(flags: &SetPerson) -> Result<(), Failure> {
     let parts =
         [flags.name.as_bytes(), flags.system_user.as_deref().unwrap_or_default().as_bytes()];
     connect(&flags.cluster_args)?.ask(&set, &parts).or_fail().map(drop)
+}
+
+/// Runs `remuda access hand-over`.
+pub(super) fn hand_over(flags: &HandOver) -> Result<(), Failure> {
+    let parts = [flags.from.as_bytes(), flags.to.as_bytes()];
+    connect(&flags.cluster_args)?.ask(&OwnerTransfer::default(), &parts).or_fail().map(drop)
 }
 
 /// Runs `remuda token new`.

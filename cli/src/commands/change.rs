@@ -1,14 +1,16 @@
-//! The commands that change a submitted job: `hold`, `release` and `priority`.
+//! The commands that change a submitted job: `hold`, `release`, `priority` and `update`.
 
+use client::internal::Code;
 use proto::messages::owner::JobRank;
 use remuda::blocking::Job;
-use remuda::flags::OutputArgs;
+use remuda::flags::{Numbers, OutputArgs};
 use remuda::view::{JobState, JobStatus};
 use terminal::connect::{OrFail, cluster, job_to_change};
 use terminal::failure::Failure;
+use terminal::output;
 
 use super::jobs::show;
-use crate::flags::{ChangeJob, Priority};
+use crate::flags::{ChangeJob, Priority, Update};
 
 /// Runs `remuda hold`.
 pub(super) fn hold(flags: &ChangeJob) -> Result<(), Failure> {
@@ -36,6 +38,26 @@ pub(super) fn priority(flags: &Priority) -> Result<(), Failure> {
         }
     }
     change(&flags.job, |job| job.set_priority(flags.priority), &flags.listing)
+}
+
+/// Runs `remuda update`.
+pub(super) fn update(flags: &Update) -> Result<(), Failure> {
+    let tasks = flags.tasks.as_deref().map(Numbers::tasks).transpose()?;
+    let update = |job: &Job| {
+        if let Some(limit) = flags.time_limit {
+            job.set_time_limit(limit.to_std())?;
+        }
+        if flags.requeue {
+            let count =
+                job.requeue(tasks.unwrap_or_else(|| std::iter::once(0..u64::MAX).collect()))?;
+            output::note(
+                Code::TaskState,
+                &format!("running tasks that stop and queue again: {count}"),
+            );
+        }
+        job.status()
+    };
+    change(&flags.job, update, &flags.listing)
 }
 
 /// Changes a job and prints its new state.

@@ -19,6 +19,11 @@ pub(super) fn drain(flags: &DrainNodes) -> Result<(), Failure> {
         return Err(Failure::usage(format!("--reason takes at most {NAME_BYTES} bytes")));
     }
     let (client, roster, workers) = change(&flags.workers, Some(&flags.reason))?;
+    if flags.requeue {
+        // A worker that has not heard of the drain would get its tasks back.
+        drain::wait(&client, &roster, &workers, Until::Confirmed, &Stop::new())?;
+        output::notes(Code::NodeTrouble, drain::requeue(&client, &roster, &workers)?);
+    }
     let until = if flags.wait { Until::Idle } else { Until::Confirmed };
     let doubt = drain::wait(&client, &roster, &workers, until, &Stop::new())?;
     for worker in &workers {

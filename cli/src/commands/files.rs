@@ -10,7 +10,7 @@ use remuda::remote::S3Location;
 use remuda::view::TableFormat;
 use remuda::{Layout, Source, Upload};
 use runner::flow::LastRun;
-use terminal::connect::{cluster, job_to_read};
+use terminal::connect::{OrFail, cluster, job_to_read};
 use terminal::download::guard_download;
 use terminal::failure::Failure;
 use terminal::output;
@@ -63,9 +63,12 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
             Failure::usage("it is stored already, and needs a name to be kept")
                 .hint("remuda put SOURCE NAME")
         })?;
-        cluster(&flags.cluster_args)?
-            .keep(&outputs, name, replicas)
-            .map(|it| (it.file, it.notes))?
+        let cluster = cluster(&flags.cluster_args)?;
+        // Read first, so that a `put` to the old name in between is not removed.
+        let old = moved.map(|old| cluster.client().name(old)).transpose().or_fail()?;
+        let stored = cluster.keep(&outputs, name, replicas)?;
+        old.map(|old| cluster.client().remove_unchanged(&old)).transpose().or_fail()?;
+        (stored.file, stored.notes)
     } else {
         // A wrong path is reported even if no cluster is found.
         path.metadata()
@@ -77,9 +80,6 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     };
     output::print(&format!("{}\n", Source::file(file)))?;
     output::notes(Code::Upload, notes);
-    if let Some(old) = moved {
-        cluster(&flags.cluster_args)?.remove_name(old)?;
-    }
     if name.is_none() {
         output::note(
             Code::UnnamedUpload,
@@ -92,9 +92,7 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
 
 /// Returns true for the address of something in the cluster. A local file with such a name wins.
 fn is_stored(path: &Path) -> bool {
-    let text = path.as_os_str().as_encoded_bytes();
-    ["job:", "name:", "file:"].iter().any(|root| text.starts_with(root.as_bytes()))
-        && !path.exists()
+    Source::has_prefix(path.as_os_str()) && !path.exists()
 }
 
 /// Runs `remuda get`.

@@ -47,6 +47,7 @@ mod run;
 mod secret;
 mod secure;
 mod setting;
+mod space;
 mod submit;
 mod tasks;
 mod top;

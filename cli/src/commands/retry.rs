@@ -26,6 +26,7 @@ pub(super) fn run(flags: &flags::Retry) -> Result<(), Failure> {
         (_, false) => (Retry::failed(), "failed"),
     };
     retry.written_by(FrontEnd::Flags).limits(&flags.limits).fresh(flags.fresh);
+    retry.keep_checkpoints(flags.keep_checkpoints);
     if let Some(name) = &flags.name {
         retry.name(name);
     }

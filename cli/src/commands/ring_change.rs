@@ -9,6 +9,7 @@ use node::display::format_bytes;
 use node::stop::Stop;
 use proto::ids::RingVersion;
 use proto::status::RingAction;
+use remuda::admin::compaction;
 use remuda::admin::nodes::{described, of_storage};
 use remuda::admin::ring::RingChange;
 use terminal::connect::{OrFail, connect};
@@ -42,7 +43,13 @@ pub(crate) fn run(flags: &Ring) -> Result<(), Failure> {
         Ring::Rebalance(it) => change_all(order(RingAction::Rebalance), &it.waiting),
         Ring::Spread(it) => change_all(order(RingAction::Spread), &it.waiting),
         Ring::Scrub(it) => change_all(order(RingAction::Scrub), &it.waiting),
-        Ring::Sweep(it) => change_all(order(RingAction::Sweep), &it.waiting),
+        Ring::Sweep(it) if it.compact => {
+            let cluster_args = it.round.waiting.cluster_args.clone();
+            let waiting = Waiting { wait: true, cluster_args };
+            change_all(order(RingAction::Sweep), &waiting)?;
+            Ok(compaction::compact(&connect(&waiting.cluster_args)?)?)
+        }
+        Ring::Sweep(it) => change_all(order(RingAction::Sweep), &it.round.waiting),
     }
 }
 

@@ -7,8 +7,8 @@ use terminal::failure::Failure;
 use super::{
     access, accounting, change, check, checkpoint, cluster, completion, config, dashboard, debug,
     df, doctor, drain, events, explain, files, follow, forget, health, invitations, jobs, kv, lock,
-    logs, mount, names, nodes, probe, progress, register, report, retry, ring_change, submit,
-    tasks, top,
+    logs, mount, names, nodes, probe, progress, register, report, retry, ring_change, space,
+    submit, tasks, top,
 };
 use crate::flags::{AccessCommand, Command, Flags, NodesCommand, Token, VERSION};
 
@@ -47,6 +47,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Hold(flags) => change::hold(&flags),
         Command::Release(flags) => change::release(&flags),
         Command::Priority(flags) => change::priority(&flags),
+        Command::Update(flags) => change::update(&flags),
         Command::Retry(flags) => retry::run(&flags),
         Command::Forget(flags) => forget::run(&flags),
         Command::Put(flags) => files::put(&flags),
@@ -72,7 +73,9 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         }
         Command::Doctor(flags) => doctor::run(&flags),
         Command::Check(flags) => check::run(&flags),
-        Command::Df(flags) => df::run(&flags),
+        Command::Df(flags) if flags.usage => space::usage(&flags.listing),
+        Command::Df(flags) => df::run(&flags.listing),
+        Command::Undo(flags) => space::undo(&flags),
         Command::Ring(flags) => ring_change::run(&flags),
         Command::Dev(flags) => match flags.command {
             None => dev::start(&flags.start),
@@ -91,6 +94,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Join(flags) => invitations::join(&flags),
         Command::Access(flags) => match &flags.command {
             Some(AccessCommand::Set(flags)) => access::set(flags),
+            Some(AccessCommand::HandOver(flags)) => access::hand_over(flags),
             None => access::list(&flags),
         },
         Command::Secret(flags) => super::secret::run(&flags),

@@ -3,6 +3,7 @@
 use client::logic::jobs::Write;
 use master::logic::replicated::data::collections::{KEEP_REPEATED_FILES_KEY, PERIOD_KEY, PERIOD_S};
 use master::logic::replicated::data::merges::{MERGE_AT, MERGE_AT_KEY};
+use master::logic::replicated::data::trash::{UNDO_PERIODS, UNDO_PERIODS_KEY};
 use master::logic::replicated::work::task_settings::{COPY_JOB_INPUTS_KEY, STREAM_FILES_KEY};
 use proto::status::Role;
 use remuda::flags::ClusterArgs;
@@ -22,6 +23,7 @@ pub(super) fn run(
         Setting::FoldSegments => (MERGE_AT_KEY, MERGE_AT, 2..=MERGE_AT),
         Setting::CopyJobInputs => (COPY_JOB_INPUTS_KEY, 0, 0..=1),
         Setting::KeepRepeatedFiles => (KEEP_REPEATED_FILES_KEY, 1, 0..=1),
+        Setting::UndoPeriods => (UNDO_PERIODS_KEY, UNDO_PERIODS, 0..=u64::MAX),
         Setting::StreamFiles => (STREAM_FILES_KEY, 0, 0..=1),
     };
     let (least, most) = allowed.into_inner();

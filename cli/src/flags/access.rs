@@ -67,6 +67,19 @@ pub(crate) struct Access {
 pub(crate) enum AccessCommand {
     /// Change the weight, limits, system user or role of a person; `remuda df` shows them
     Set(SetPerson),
+    /// Give all names and ended jobs of one owner, such as a revoked person, to another
+    HandOver(HandOver),
+}
+
+/// `remuda access hand-over`.
+#[derive(Debug, Args)]
+pub(crate) struct HandOver {
+    /// The present owner; `remuda df --usage` lists them
+    pub(crate) from: String,
+    /// The person who gets them
+    pub(crate) to: String,
+    #[command(flatten)]
+    pub(crate) cluster_args: ClusterArgs,
 }
 
 /// `remuda access set`.

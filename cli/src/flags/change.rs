@@ -26,7 +26,7 @@ pub(crate) struct ChangeJob {
 #[command(
     after_help = "A finished job without a name is forgotten after 7 days; a named one stays. Each \
                   owner keeps the newest 10,000 of each kind. The job's outputs are deleted within \
-                  hours, unless a name refers to them: remuda put job:JOB NAME."
+                  days, unless a name refers to them: remuda put job:JOB NAME."
 )]
 pub(crate) struct Forget {
     /// Job: UUID or unique UUID prefix, name, or `last`
@@ -73,6 +73,25 @@ pub(crate) struct Priority {
     pub(crate) listing: OutputArgs,
 }
 
+/// `remuda update`.
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
+pub(crate) struct Update {
+    /// Job: UUID or unique UUID prefix, name, or `last`
+    pub(crate) job: String,
+    /// New time limit of each attempt, such as 12h; for running tasks it counts from their start
+    #[arg(long, group = "what", value_name = "DURATION", value_parser = node::units::duration)]
+    pub(crate) time_limit: Option<proto::time::Duration>,
+    /// Let the running tasks save a checkpoint, and queue them again; that costs no attempt
+    #[arg(long, group = "what")]
+    pub(crate) requeue: bool,
+    /// With --requeue, only these tasks, such as 3 or 0-9,20
+    #[arg(long, value_name = "TASKS", requires = "requeue")]
+    pub(crate) tasks: Option<String>,
+    #[command(flatten)]
+    pub(crate) listing: OutputArgs,
+}
+
 /// `remuda retry`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -102,6 +121,9 @@ pub(crate) struct Retry {
     /// Start from nothing, and not from the tasks' checkpoints
     #[arg(long)]
     pub(crate) fresh: bool,
+    /// Go on from the checkpoints, although the program, arguments or variables change
+    #[arg(long, conflicts_with_all = ["fresh", "workdir"])]
+    pub(crate) keep_checkpoints: bool,
     /// Name of the new job [default: name of the old job]
     #[arg(long)]
     pub(crate) name: Option<String>,

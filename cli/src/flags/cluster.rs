@@ -163,6 +163,8 @@ pub(crate) enum Setting {
     StreamFiles,
     /// 0 to let garbage collection delete the large files of attempts that were repeated
     KeepRepeatedFiles,
+    /// Periods of garbage collection for which `remuda undo` works
+    UndoPeriods,
 }
 
 /// `remuda check`.

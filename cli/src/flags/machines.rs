@@ -54,6 +54,9 @@ pub(crate) struct DrainNodes {
     /// Reason to show in `remuda nodes`
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub(crate) reason: String,
+    /// Let the tasks with --checkpoint or --preemptible save now, and go on elsewhere
+    #[arg(long)]
+    pub(crate) requeue: bool,
     /// Wait until the workers have no tasks left
     #[arg(long)]
     pub(crate) wait: bool,

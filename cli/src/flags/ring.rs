@@ -44,7 +44,7 @@ pub(crate) enum Ring {
                 still refer to it; this command runs enough rounds at once. It needs a \
                 worker, which finds the data in use."
     )]
-    Sweep(Round),
+    Sweep(Sweep),
 }
 
 /// The flags for waiting on a background operation.
@@ -101,9 +101,20 @@ pub(crate) struct RemoveNode {
     pub(crate) waiting: Waiting,
 }
 
-/// `remuda ring rebalance`, `remuda ring scrub` and `remuda ring sweep`.
+/// `remuda ring rebalance` and `remuda ring scrub`.
 #[derive(Debug, Args)]
 pub(crate) struct Round {
     #[command(flatten)]
     pub(crate) waiting: Waiting,
+}
+
+/// `remuda ring sweep`.
+#[derive(Debug, Args)]
+#[command(after_help = "What was removed or forgotten before cannot be brought back after this.")]
+pub(crate) struct Sweep {
+    /// Wait, and then rewrite the volumes, so that no deleted bytes stay in them
+    #[arg(long)]
+    pub(crate) compact: bool,
+    #[command(flatten)]
+    pub(crate) round: Round,
 }

@@ -18,6 +18,7 @@ use crate::admin::replica_counts::{Census, PATIENT};
 use crate::connection::blocking::Client;
 use crate::connection::direct::{NodeReply, ReadProgress};
 use crate::error::ClientError;
+use crate::logic::check::space::{SpaceTallies, measure};
 use crate::logic::check::{
     BlockStore, Checkup, Harm, Harmed, LOSSES_PER_REQUEST, Replicas, check, examples,
 };
@@ -84,6 +85,16 @@ impl Client {
         let census = Census::begin(self, &keepers.storage)?;
         let mut nodes = Nodes { client: self, census, depth, watcher, ahead: BTreeMap::new() };
         check(keepers, depth == Depth::LiveSet, &mut nodes)
+    }
+
+    /// Measures the space that each of these keepers uses.
+    #[doc(hidden)]
+    pub fn measure_space(&self, keepers: &Keepers) -> Result<SpaceTallies, ClientError> {
+        let census = Census::begin(self, &keepers.storage)?;
+        let watcher: BlockWatcher<'_, ClientError> = &mut |_| Ok(());
+        let depth = Depth::Count;
+        let mut nodes = Nodes { client: self, census, depth, watcher, ahead: BTreeMap::new() };
+        measure(&keepers.keepers, &mut nodes)
     }
 
     /// Returns true if some results of a job are lost. Only looks if the masters suspect any loss.

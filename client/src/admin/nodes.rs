@@ -14,6 +14,7 @@ use proto::messages::history::{LogLines, LogQuery};
 use proto::messages::job::ListEnd;
 use proto::messages::node::{DrainNotice, HeardList, HeardQuery, NodeList};
 use proto::messages::session::Ping;
+use proto::messages::space::{CompactOrder, CompactState};
 use proto::messages::telemetry::{TelemetrySnapshot, TelemetrySnapshotRequest, TelemetryStatus};
 use proto::record::{Message, Record, RecordError, Records, encode};
 use proto::status::Role;
@@ -168,6 +169,19 @@ impl Client {
         let request = encode(&DrainNotice::default(), &[]);
         ask_each(&mut self.connect_directly()?, workers, &request, |_| Ok(()));
         Ok(())
+    }
+
+    /// Sends a `compact_order` to storage nodes. Returns the state of each that answers.
+    #[doc(hidden)]
+    pub fn order_compaction(
+        &self,
+        nodes: &[NodeSummary],
+        begins: bool,
+    ) -> Result<Vec<Option<u8>>, ClientError> {
+        let request =
+            encode(&CompactOrder { begins: begins.into(), ..CompactOrder::default() }, &[]);
+        let state = |record: &Record<'_>| Ok(record.read::<CompactState>()?.state);
+        Ok(ask_each(&mut self.connect_directly()?, nodes, &request, state))
     }
 
     /// Returns the last status that each node published, as a JSON object. The string is empty if

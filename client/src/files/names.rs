@@ -3,7 +3,7 @@
 //! See [`proto::name`] for the format of a name and its value.
 
 use proto::ids::LogIndex;
-use proto::name::{self, Pointer};
+use proto::name::{self, Pointer, mode_key};
 
 use crate::connection::blocking::{Client, Page};
 use crate::error::ClientError;
@@ -109,7 +109,13 @@ impl Client {
     /// [`ClientError::NoName`] if the name does not exist, or [`ClientError::NameChanged`] if
     /// another client set it meanwhile.
     pub fn remove_name(&self, name: &str) -> Result<(), ClientError> {
-        let found = self.name(name)?;
+        self.remove_unchanged(&self.name(name)?)
+    }
+
+    /// Removes a name, unless it has changed since it was read.
+    #[doc(hidden)]
+    pub fn remove_unchanged(&self, found: &Named) -> Result<(), ClientError> {
+        let name = &found.name;
         let key = name::key(name)?;
         let compare = Compare { key: key.clone(), version: found.version };
         match self.transact(
@@ -120,12 +126,6 @@ impl Client {
             None => Err(ClientError::NameChanged { name: name.to_owned() }),
         }
     }
-}
-
-/// Returns the key of a name's permissions. The value under that key is the name's value followed
-/// by the mode (16 bits, little-endian).
-fn mode_key(name: &str) -> Vec<u8> {
-    format!("mode/{name}").into_bytes()
 }
 
 fn named(found: &KeyValue) -> Result<Named, ClientError> {

@@ -67,7 +67,7 @@ impl Client {
             (
                 others,
                 "will start fresh, and not from a checkpoint: the program, arguments, variables or \
-                 folder differ, or it is from before --fresh",
+                 folder differ, or it is from before --fresh; see --keep-checkpoints",
             ),
         ];
         let note =

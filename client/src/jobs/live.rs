@@ -7,6 +7,7 @@
 
 mod attempts;
 mod follow;
+mod owned;
 mod recorded;
 
 use std::collections::BTreeMap;

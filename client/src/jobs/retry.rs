@@ -9,7 +9,7 @@ use proto::description::{
     After, FullDescription, JobDescription, Labels, Options, PROGRAM_VARIABLE, Retry, Runtime,
     SCRIPTS_VARIABLE, Start,
 };
-use proto::ids::JobId;
+use proto::ids::{FileId, JobId};
 use proto::limits;
 use proto::messages::job::JobDescribe;
 use proto::messages::part::RetryTasks;
@@ -59,6 +59,14 @@ pub struct RetryDraft {
 }
 
 impl RetryDraft {
+    /// Returns the version that checkpoints of this program have, unless a retry has kept others.
+    #[doc(hidden)]
+    pub fn own_checkpoint_version(&self) -> Result<FileId, ClientError> {
+        let mut options = self.options.clone();
+        options.checkpoint_version = None;
+        crate::reuse::checkpoint_version(&self.description, &options, &self.script)
+    }
+
     /// Reads the program of `--in-place`, and the scripts that `--reuse` has counted, on this machine.
     /// Without that, the retry expects the program of the newest part, and workers give a notice if they
     /// find another.

@@ -17,6 +17,8 @@ use proto::wire::{WireUuid, bytes_of};
 use super::references::{Visitor, content, visit, visit_outputs};
 use super::transfer::SourceBlock;
 
+pub(crate) mod space;
+
 /// A batch ends at this many blocks, bytes or reads, so that a caller sees steady progress.
 const BATCH_BLOCKS: usize = 1 << 14;
 const BATCH_BYTES: u64 = 1 << 30;
@@ -235,6 +237,25 @@ struct Branch {
     children: Vec<usize>,
 }
 
+/// One need of a block. Millions are kept, so the ID has no alignment of 16.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct BlockUse {
+    block: [u8; 16],
+    branch: u32,
+    length: u32,
+}
+
+impl BlockUse {
+    fn of(block: SourceBlock, branch: usize) -> BlockUse {
+        let narrow = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+        BlockUse {
+            block: block.block.0.to_le_bytes(),
+            branch: narrow(branch as u64),
+            length: narrow(block.length),
+        }
+    }
+}
+
 /// The blocks whose replicas are counted together.
 #[derive(Debug, Default)]
 struct Batch {
@@ -254,12 +275,14 @@ struct Walk<'a, S> {
     current: usize,
     batch: Batch,
     recent: VecDeque<(BlockId, Option<Arc<Vec<u8>>>)>,
+    /// Each need of a block, if the walk measures space. It then counts no replicas.
+    uses: Option<Vec<BlockUse>>,
 }
 
 impl<'a, S: BlockStore> Walk<'a, S> {
     fn new(store: &'a mut S) -> Walk<'a, S> {
         let (branches, known, deferred, batch, recent) = Default::default();
-        Walk { store, branches, known, deferred, current: 0, batch, recent }
+        Walk { store, branches, known, deferred, current: 0, batch, recent, uses: None }
     }
 
     /// Visits all that a keeper needs, and returns its branch.
@@ -350,6 +373,10 @@ impl<S: BlockStore> Visitor for Walk<'_, S> {
     }
 
     fn need(&mut self, block: SourceBlock) -> Result<(), S::Error> {
+        if let Some(uses) = &mut self.uses {
+            uses.push(BlockUse::of(block, self.current));
+            return Ok(());
+        }
         let batch = &mut self.batch;
         batch.needed.push((block, self.current));
         batch.byte_count += block.length;

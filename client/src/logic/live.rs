@@ -4,6 +4,7 @@
 //! [`Position`] shows every byte of an attempt once, whether it comes from the worker or later from
 //! storage. The caller decides which workers to query and when.
 
+use proto::gap;
 use proto::ids::{JobId, TaskIndex};
 use proto::messages::task::{ActivityList, ActivityQuery, OutputChunk, OutputPull, TaskActivity};
 use proto::record::{Message, Record, RecordError, encode};
@@ -61,6 +62,7 @@ pub fn output_pull(job: JobId, task: TaskIndex, kind: OutputKind, offset: u64) -
         task_index: task.0,
         kind: kind.to_wire(),
         offset,
+        follows_end: 1,
         ..OutputPull::default()
     };
     encode(&pull, &[])
@@ -158,7 +160,35 @@ impl Position {
     /// Processes output from the worker that runs the task. Ignores earlier attempts, because a
     /// worker keeps running for a while after the masters have given up on it.
     pub fn live(&mut self, chunk: Chunk<'_>) -> Vec<OutputEvent> {
-        if chunk.attempt < self.attempt { Vec::new() } else { self.take(chunk) }
+        if chunk.attempt < self.attempt {
+            return Vec::new();
+        }
+        let mut shown = Vec::new();
+        let next = self.offset(chunk.kind);
+        // The worker has dropped the bytes in between.
+        if chunk.attempt == self.attempt && (gap::END_BYTES..chunk.offset).contains(&next) {
+            let content = gap::line(chunk.offset - next).into_bytes();
+            shown.push(OutputEvent::Printed { kind: chunk.kind, content });
+            *self.offset_mut(chunk.kind) = chunk.offset;
+        }
+        shown.extend(self.take(chunk));
+        shown
+    }
+
+    /// Moves to the same place in a stored stream that lacks `missing_bytes` behind its head. If that
+    /// place is missing, moves to the line that says so.
+    pub(crate) fn pass_gap(&mut self, kind: OutputKind, missing_bytes: u64) {
+        let offset = self.offset_mut(kind);
+        let in_tail = offset.checked_sub(gap::END_BYTES.saturating_add(missing_bytes));
+        let line_bytes = gap::line(missing_bytes).len() as u64;
+        *offset = gap::END_BYTES + in_tail.map_or(0, |in_tail| line_bytes + in_tail);
+    }
+
+    fn offset_mut(&mut self, kind: OutputKind) -> &mut u64 {
+        match kind {
+            OutputKind::Stderr => &mut self.stderr,
+            _ => &mut self.stdout,
+        }
     }
 
     /// Processes output from storage. The attempt with the recorded result always counts, even if a
@@ -173,10 +203,7 @@ impl Position {
             shown.push(OutputEvent::Attempt { attempt: chunk.attempt, instead_of: self.attempt() });
             *self = Position { attempt: chunk.attempt, stdout: 0, stderr: 0 };
         }
-        let at = match chunk.kind {
-            OutputKind::Stderr => &mut self.stderr,
-            _ => &mut self.stdout,
-        };
+        let at = self.offset_mut(chunk.kind);
         // Skip bytes that were already shown. Bytes after a gap were requested for another attempt;
         // drop them, and the next request starts at the gap.
         let passed = at.checked_sub(chunk.offset).and_then(|it| usize::try_from(it).ok());

@@ -207,7 +207,8 @@ impl Lineage {
     }
 
     /// Returns the place of a job in [`Lineage::parts`].
-    pub(crate) fn position_of(&self, job: JobId) -> Option<usize> {
+    #[doc(hidden)]
+    pub fn position_of(&self, job: JobId) -> Option<usize> {
         self.parts.iter().position(|part| part.id() == job)
     }
 

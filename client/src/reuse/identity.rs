@@ -169,6 +169,9 @@ pub fn checkpoint_version(
     options: &Options,
     script: &[u8],
 ) -> Result<FileId, ClientError> {
+    if let Some(kept) = options.checkpoint_version {
+        return Ok(kept);
+    }
     let mut job = job.clone();
     remove_single_thread(&mut job);
     job.environment.retain(|(name, _)| name != PROGRAM_VARIABLE && name != GENERATION_VARIABLE);

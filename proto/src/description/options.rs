@@ -12,6 +12,9 @@ use crate::time::Duration;
 /// stops.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 
+/// The time that a stopping worker allows for the last save of a task with `--autosave` (estimated).
+pub const LAST_SAVE_TIME: Duration = Duration::from_secs(120);
+
 /// The name of the input that `--workdir` creates.
 pub const WORKDIR_INPUT: &str = ".workdir";
 
@@ -208,6 +211,12 @@ options! {
     31 batch_size: u32 => Execution,
     /// The wait before a task's first retry. It doubles with each further one.
     32 retry_delay: Option<Duration> => Execution,
+    /// True if the worker saves checkpoints without being asked, and keeps the paths of tasks the same.
+    33 autosaves: bool => Execution,
+    /// True if running tasks make room for those of a higher priority.
+    34 is_preemptible: bool => Execution,
+    /// For a retry that keeps checkpoints in spite of a repair: their version.
+    35 checkpoint_version: Option<FileId> => Results,
 }
 
 /// Returns the data format that introduced a setting.
@@ -254,6 +263,12 @@ impl Options {
     pub fn warning_time(&self) -> Duration {
         let grace = self.checkpoint.and(self.grace).unwrap_or_default();
         Duration(grace.0.saturating_sub(DEFAULT_GRACE.0))
+    }
+
+    /// Returns true if a running task may be stopped and queued again.
+    #[must_use]
+    pub fn may_requeue(&self) -> bool {
+        self.checkpoint.is_some() || self.is_preemptible
     }
 
     /// Returns the time that a worker must have left to start a task, or 0.

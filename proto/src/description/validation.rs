@@ -130,6 +130,14 @@ impl Options {
             "--duplicate-after and --checkpoint are for single tasks, and not for batches"
         );
         demand!(
+            !self.autosaves || self.checkpoint.is_some_and(|interval| interval.as_micros() > 0),
+            "--autosave needs an interval, such as --checkpoint 10m"
+        );
+        demand!(
+            !self.is_preemptible || self.batch_size == 0,
+            "--preemptible is for single tasks, and not for batches"
+        );
+        demand!(
             self.retry_delay.is_none() || description.retries > 0,
             "--retry-delay needs --retries"
         );

@@ -222,7 +222,7 @@ item! {
         job_uuid: WireUuid,
         /// First task of a granted range.
         first_task: u64,
-        /// Number of tasks of a granted range.
+        /// Number of tasks of a granted range. For a changed job, its time limit in microseconds, or 0.
         task_count: u64,
         /// Priority of the job.
         priority: i32,

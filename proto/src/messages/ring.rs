@@ -194,6 +194,8 @@ message! {
             cannot_write: u8,
             /// The round whose live set the node cannot get from any node; 0 for none.
             unreadable_round: u64,
+            /// 1 if the node has little room left.
+            is_short_of_space: u8,
         }
     }
     parts {

@@ -485,6 +485,11 @@ message! {
         kind: u8,
         /// Offset of the first requested byte.
         offset: u64,
+        later {
+            /// 1 to get bytes beyond the first 8 MiB too. The reply has a later offset if the requested
+            /// bytes were dropped.
+            follows_end: u8,
+        }
     }
 }
 

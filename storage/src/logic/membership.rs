@@ -86,6 +86,8 @@ pub struct FolderState {
     pub write_count: u64,
     /// True if the folder cannot be written.
     pub is_read_only: bool,
+    /// True if the node has little room left.
+    pub is_short_of_space: bool,
 }
 
 /// The kinds of request to a master. At most one of each kind is pending.
@@ -426,6 +428,7 @@ impl Membership {
             write_count: self.folder.write_count,
             cannot_write: self.folder.is_read_only.into(),
             unreadable_round: self.unreadable_round,
+            is_short_of_space: self.folder.is_short_of_space.into(),
             ..StorageReport::default()
         };
         self.last_report = now;

@@ -16,6 +16,7 @@ pub mod linear;
 pub(crate) mod locks;
 pub(crate) mod names;
 pub(crate) mod order;
+pub(crate) mod preemption;
 pub(crate) mod revocations;
 pub(crate) mod secrets;
 pub(crate) mod sizes;

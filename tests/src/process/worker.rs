@@ -190,6 +190,8 @@ impl WorkerProcess {
                         let state =
                             if exit_code == 0 { TaskState::Done } else { TaskState::Failed };
                         (state, exit_code, Cause::None, end)
+                    } else if self.planted == Some(InjectedBug::CostlyPreemption) {
+                        (TaskState::Lost, 0, Cause::CutOff, now)
                     } else {
                         (TaskState::Lost, 0, Cause::Cancelled, now)
                     };
@@ -261,7 +263,14 @@ impl WorkerProcess {
                     }
                     self.edge.perform(now, effect, requests);
                 }
-                Effect::ReleaseOutputs | Effect::Configure { .. } => {}
+                Effect::ReleaseOutputs | Effect::Configure { .. } | Effect::SetTimeLimit { .. } => {
+                }
+                Effect::Requeue { slot } => {
+                    if let Some(piece) = self.slots.get_mut(&slot) {
+                        piece.is_cancelled = true;
+                        requests.push(Request::Note(Observation::Preempted));
+                    }
+                }
                 Effect::Start { slot, spec, tasks, attempt, devices } => {
                     if let Err(broken) =
                         self.devices.begin(slot, devices, |it| self.slots.contains_key(&it))

@@ -289,3 +289,13 @@ pub fn retries_wait(mistake: Option<InjectedBug>) -> ScenarioResult {
     mistake.into_iter().for_each(|it| world.plant(it));
     tell(world, Box::new(|_, _| {}))
 }
+
+/// Four tasks of a minute that can be preempted fill all slots. Then two urgent tasks arrive.
+#[must_use]
+pub fn urgent_tasks_preempt(mistake: Option<InjectedBug>) -> ScenarioResult {
+    let long = JobPlan { is_preemptible: true, ..job(4, ms(60_000)) };
+    let urgent = JobPlan { job: SECOND_JOB, after: ms(15_000), priority: 1, ..job(2, ms(5_000)) };
+    let mut world = stage(cast(&[2, 2], vec![long, urgent]));
+    mistake.into_iter().for_each(|it| world.plant(it));
+    tell(world, Box::new(|_, _| {}))
+}

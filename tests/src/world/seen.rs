@@ -176,6 +176,9 @@ impl World {
                 self.order.state(&cluster);
                 self.order.check_grants(&cluster)?;
                 self.order.check_releases(&cluster)?;
+                if self.swarm.is_calm() {
+                    self.preemption.check_attempts(&cluster)?;
+                }
                 crate::checkers::sizes::check_outcomes(&cluster)?;
                 self.names.state(&cluster);
                 self.names.check_reused(&cluster, &self.blocks)?;
@@ -267,6 +270,12 @@ impl World {
                 }
                 self.attempts.begins(job, &tasks, attempt);
                 self.show(process, ScenarioEvent::Begins(job, &tasks, attempt));
+            }
+            Observation::Preempted => {
+                self.report.add(Counter::Preempted, 1);
+                if self.swarm.is_calm() {
+                    self.preemption.preempted()?;
+                }
             }
             Observation::Killed(attempt) => {
                 // Without a leader, the state with the task's outcome may not be applied anywhere.

@@ -47,8 +47,9 @@ fn a_failure_blocks_its_readers_unless_it_skips_the_row() {
         touch $top/ok; job=$(remuda status --file f.toml | awk '$1 == "make" { print $NF; exit }')
         remuda retry $job --failed >&2; remuda wait $job; remuda wait --file f.toml || echo incomplete
         new; flow; xargs <out/all
-        step pipe 'false | true; true'; flow"#,
-        "exit 1\na c\n1\nmake: 1 to run copy: 1 to run all: 1 to run\nexit 1\na c\nincomplete\ncopy: 1 to run all: 1 to run\na b c\nexit 1\n",
+        step pipe 'false | true; true'; flow
+        begin; step list 'false && true; true'; flow; begin; step question '[ -e none ] && true; true'; flow"#,
+        "exit 1\na c\n1\nmake: 1 to run copy: 1 to run all: 1 to run\nexit 1\na c\nincomplete\ncopy: 1 to run all: 1 to run\na b c\nexit 1\nexit 1\n",
     );
 }
 

@@ -3,16 +3,16 @@
 use node::logic::network::{Link, NetworkEffect, Peer};
 use node::logic::ranges::range_of;
 use node::logic::refusal::Refusal;
-use proto::description::{DEFAULT_GRACE, Runtime};
+use proto::description::{DEFAULT_GRACE, LAST_SAVE_TIME, Runtime};
 use proto::ids::{Epoch, FileId, JobId};
 use proto::limits;
 use proto::messages::task::{TaskReturned, TaskRun, WorkerRequest};
 use proto::record::{Message, Record, RecordError, encode};
 use proto::status::{Cause, ErrorCode, Order, TaskState};
-use proto::time::Instant;
+use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
-use super::inventory::{WaitingRun, task_run};
+use super::inventory::{Started, WaitingRun, task_run};
 use super::job::JobSpec;
 use super::results::Outcome;
 use super::storing::SegmentKind;
@@ -159,7 +159,13 @@ impl Worker {
 
     /// Executes the orders of a heartbeat reply. Finished tasks that await acknowledgement
     /// stay, because their outcome may be the first. They go only if their outputs cannot be stored.
-    pub(super) fn obey(&mut self, now: Instant, orders: &[TaskRun], effects: &mut Vec<Effect>) {
+    pub(super) fn obey(
+        &mut self,
+        now: Instant,
+        orders: &[TaskRun],
+        effects: &mut Vec<Effect>,
+        network: &mut Vec<NetworkEffect>,
+    ) {
         self.interruptions
             .order_wait(now, orders.iter().filter(|it| it.state == Order::Wait.to_wire()));
         let kills = orders.iter().filter(|run| Order::from_wire(run.state) == Some(Order::Kill));
@@ -171,7 +177,7 @@ impl Worker {
         };
         let is_stuck = |outcome: &Outcome| self.waits.contains_key(&outcome.first_attempt());
         self.packing.drop_uploads(|outcome| is_stuck(outcome) && is_killed(outcome));
-        if self.storing.trouble().is_some() && !orders.is_empty() {
+        if self.storing.trouble().is_some() && kills.clone().next().is_some() {
             self.drop_outputs(Cause::Cancelled, is_killed);
         }
         for run in kills {
@@ -181,6 +187,40 @@ impl Worker {
             let slots = self.held.kill(job, &tasks, run.attempt);
             effects.extend(slots.into_iter().map(|slot| Effect::Cancel { slot }));
         }
+        for run in orders {
+            let job = run.job_uuid.into();
+            match Order::from_wire(run.state) {
+                Some(Order::Requeue) => {
+                    let is_selected = |started: &Started| {
+                        (started.spec.job, started.attempt) == (job, run.attempt)
+                            && range_of(run).contains(&started.tasks.start)
+                    };
+                    self.requeue(is_selected, effects, network);
+                }
+                Some(Order::TimeLimit) => {
+                    let limit = Duration(run.first_task);
+                    let slots = self.held.set_time_limit(job, limit);
+                    effects
+                        .extend(slots.into_iter().map(|slot| Effect::SetTimeLimit { slot, limit }));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Stops the tasks of the selected slots, which then go back to the balancers.
+    pub(super) fn requeue(
+        &mut self,
+        is_selected: impl Fn(&Started) -> bool,
+        effects: &mut Vec<Effect>,
+        network: &mut Vec<NetworkEffect>,
+    ) {
+        let slots = self.held.requeue(is_selected);
+        if !slots.is_empty() {
+            // They would take the slots that are meant for a higher priority.
+            self.return_waiting(network);
+        }
+        effects.extend(slots.into_iter().map(|slot| Effect::Requeue { slot }));
     }
 
     /// Reports some tasks that wait for a segment as lost.
@@ -202,7 +242,10 @@ impl Worker {
         if self.stop_at.is_some() {
             return;
         }
-        self.stop_at = Some(now + DEFAULT_GRACE + STOP_TIMEOUT);
+        let options = self.held.slots().map(|(_, started)| &started.spec.options);
+        let saving = options.filter(|options| options.autosaves);
+        let times = saving.map(|options| options.grace.unwrap_or(DEFAULT_GRACE) + LAST_SAVE_TIME);
+        self.stop_at = Some(now + times.max().unwrap_or(DEFAULT_GRACE) + STOP_TIMEOUT);
         self.frame_not_before = None;
         self.accounting.flush_at_once();
         self.packing.flush_at_once();

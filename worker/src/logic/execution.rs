@@ -48,8 +48,24 @@ const LOCAL_RUN_AGE: Duration = Duration::from_secs(1);
 const QUESTIONS: usize = 32;
 
 impl Worker {
-    pub(super) fn on_end(&mut self, now: Instant, mut end: TaskEnd) {
+    pub(super) fn on_end(
+        &mut self,
+        now: Instant,
+        mut end: TaskEnd,
+        network: &mut Vec<NetworkEffect>,
+    ) {
         let Some(started) = self.held.started(end.slot) else { return };
+        if started.goes_back() && (end.state, end.cause) == (TaskState::Lost, Cause::Cancelled) {
+            let job = started.spec.job;
+            let attempt = started.attempt;
+            let tasks = end.task.0..end.task.0 + 1;
+            self.end_in_slot(now, end.slot);
+            // The masters never hear of this attempt, so it counts against no limit.
+            self.held.settle(job, &tasks, attempt);
+            self.return_to_all(&[task_run(job, &tasks, attempt, 0)], network);
+            // A balancer dispatches nothing here before the next heartbeat.
+            return self.balancers.flush_at_once(now);
+        }
         let cannot_start = (end.state, end.cause) == (TaskState::Returned, Cause::NotStarted);
         if cannot_start && started.spec.may_hand_back {
             end.outputs.clear();
@@ -140,11 +156,16 @@ impl Worker {
         freed.cannot_start |= cannot_start;
         let state = if must_grow { TaskState::Queued } else { end.state };
         extend_runs(&mut freed.runs, job, task, attempt, state);
-        if self.held.end(end.slot) {
-            if self.capacity.set_lent(end.slot, false) {
+        self.end_in_slot(now, end.slot);
+    }
+
+    /// Takes the first task from a slot, and frees the slot if that was its last.
+    fn end_in_slot(&mut self, now: Instant, slot: u32) {
+        if self.held.end(slot) {
+            if self.capacity.set_lent(slot, false) {
                 self.balancers.flush_at_once(now);
             }
-            self.capacity.release(end.slot);
+            self.capacity.release(slot);
         }
     }
 
@@ -214,14 +235,14 @@ impl Worker {
     }
 
     /// Requeues the `wanted` tasks that a slot did not start. Returns them to the balancers instead
-    /// if the worker is stopping or drained, or its disk is full.
+    /// if the worker is stopping or drained, its disk is full, or the slot must make room.
     fn wait_again(
         &mut self,
         started: &Started,
         wanted: Vec<Range<u64>>,
         network: &mut Vec<NetworkEffect>,
     ) {
-        if self.is_leaving() || self.is_short_of_space {
+        if self.is_leaving() || self.is_short_of_space || started.goes_back() {
             let job = started.spec.job;
             let run = |tasks| task_run(job, tasks, started.attempt, 0);
             let returned: Vec<_> = wanted.iter().map(run).collect();

@@ -12,6 +12,7 @@ use node::logic::ranges::{range_of, without};
 use proto::ids::JobId;
 use proto::messages::task::TaskRun;
 use proto::status::TaskState;
+use proto::time::Duration;
 
 use super::job::JobSpec;
 
@@ -35,8 +36,18 @@ pub struct Started {
     pub attempt: u64,
     /// The assignment under which the tasks were dispatched.
     pub assignment: u64,
+    /// The job's time limit, which may have changed since the dispatch.
+    time_limit: Option<Duration>,
+    is_requeued: bool,
     /// The tasks that a balancer ordered killed.
     killed: Vec<Range<u64>>,
+}
+
+impl Started {
+    /// Returns true if the tasks go back to the queue, and get no outcome from this attempt.
+    pub(super) fn goes_back(&self) -> bool {
+        self.is_requeued && self.killed.is_empty()
+    }
 }
 
 /// All tasks that the worker holds.
@@ -147,7 +158,15 @@ impl TaskInventory {
             self.waiting.pop_front();
         }
         self.waiting_count -= tasks.end - tasks.start;
-        let started = Started { spec, tasks, attempt, assignment, killed: Vec::new() };
+        let started = Started {
+            time_limit: spec.description.time_limit,
+            spec,
+            tasks,
+            attempt,
+            assignment,
+            is_requeued: false,
+            killed: Vec::new(),
+        };
         let before = self.started.insert(slot, started.clone());
         assert!(before.is_none(), "slot {slot} has tasks");
         Some(started)
@@ -266,6 +285,30 @@ impl TaskInventory {
             let inside = started.tasks.start.max(tasks.start)..started.tasks.end.min(tasks.end);
             if is_it && inside.start < inside.end && !started.killed.contains(&inside) {
                 started.killed.push(inside);
+                slots.push(slot);
+            }
+        }
+        slots
+    }
+
+    /// Marks the selected slots to return their tasks. Returns those that were not marked before.
+    pub(super) fn requeue(&mut self, is_selected: impl Fn(&Started) -> bool) -> Vec<u32> {
+        let mut slots = Vec::new();
+        for (&slot, started) in &mut self.started {
+            let is_stopping = started.is_requeued || !started.killed.is_empty();
+            if !is_stopping && started.spec.options.may_requeue() && is_selected(started) {
+                started.is_requeued = true;
+                slots.push(slot);
+            }
+        }
+        slots
+    }
+
+    /// Sets the time limit of a job's running tasks. Returns the slots for which it is new.
+    pub(super) fn set_time_limit(&mut self, job: JobId, limit: Duration) -> Vec<u32> {
+        let mut slots = Vec::new();
+        for (&slot, started) in self.started.iter_mut().filter(|(_, it)| it.spec.job == job) {
+            if started.time_limit.replace(limit) != Some(limit) {
                 slots.push(slot);
             }
         }

@@ -25,7 +25,7 @@ use super::balancers::{Balancers, Heartbeat, Membership};
 use super::capacity;
 use super::capacity::{Capacity, DeviceVariables, Offer};
 use super::interruptions::{Interruptions, Tenure};
-use super::inventory::TaskInventory;
+use super::inventory::{Started, TaskInventory};
 use super::job::JobSpec;
 use super::packing::{OUTPUT_BYTES, OutputPacker};
 use super::results::{AttemptId, RESULT_BYTES, Results};
@@ -165,6 +165,12 @@ pub enum Event<'a> {
         /// The time of the stop.
         at: Instant,
     },
+    /// A job's owner wants these running tasks back in the queue.
+    Requeued {
+        /// `None` for all jobs.
+        job: Option<JobId>,
+        tasks: Vec<Range<u64>>,
+    },
     /// An admin says that the masters have drained or resumed this worker.
     Reminded,
     /// The worker has published this status, a JSON object.
@@ -195,6 +201,10 @@ pub enum Effect {
     },
     /// Stop the task in a slot, report it as lost, and skip the slot's remaining tasks.
     Cancel { slot: u32 },
+    /// Works like [`Effect::Cancel`], but the task's outputs are not wanted.
+    Requeue { slot: u32 },
+    /// Give the tasks of a slot another time limit, from their start.
+    SetTimeLimit { slot: u32, limit: Duration },
     /// End the uploads and the protection of the outputs of attempts that are no longer held.
     ReleaseOutputs,
     /// Apply these settings of the cluster to the tasks that start from now on.
@@ -342,7 +352,7 @@ impl Worker {
         match event {
             Event::Network(event) => self.on_network(now, event, effects, &mut network),
             Event::Ended { ends, given_up } => {
-                ends.into_iter().for_each(|end| self.on_end(now, end));
+                ends.into_iter().for_each(|end| self.on_end(now, end, &mut network));
                 given_up.iter().for_each(|&slot| self.on_given_up(slot, &mut network));
             }
             Event::Deliveries { waits, stamps } => {
@@ -363,6 +373,13 @@ impl Worker {
             Event::Published(status) => self.balancers.status = status,
             // The reply to a registration in flight may be older than the change.
             Event::Reminded => (self.register_due, self.is_register_pending) = (now, false),
+            Event::Requeued { job, tasks } => {
+                let is_selected = |started: &Started| {
+                    job.is_none_or(|job| job == started.spec.job)
+                        && tasks.iter().any(|tasks| tasks.contains(&started.tasks.start))
+                };
+                self.requeue(is_selected, effects, &mut network);
+            }
             Event::Tick => {}
             Event::Signalled => self.interruptions.signalled(),
             Event::Stop => self.stop(now, effects, &mut network),
@@ -671,7 +688,7 @@ impl Worker {
                 membership.epoch = membership.epoch.max(Epoch(reply.epoch));
                 if Epoch(reply.epoch) == membership.epoch {
                     // Ignore orders from a balancer that was replaced or holds no lease.
-                    self.obey(now, items_of(runs).unwrap_or_default(), effects);
+                    self.obey(now, items_of(runs).unwrap_or_default(), effects, network);
                 }
                 if is_news {
                     // The next inventory is the barrier: after it, older epochs are refused.

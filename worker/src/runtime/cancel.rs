@@ -1,9 +1,9 @@
-//! Cancels a task that runs on another thread.
+//! Cancels a task that runs on another thread, or changes its time limit.
 
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::thread::Thread;
 
 use node::clock::Clock;
@@ -35,6 +35,10 @@ enum Urgency {
 struct CancelFlag {
     /// The highest [`Urgency`] so far; 0 for none.
     urgency: AtomicU8,
+    /// True if the task stops only to be queued again.
+    is_requeued: AtomicBool,
+    /// The present time limit of the slot's tasks; 0 for that of their description.
+    time_limit_us: AtomicU64,
     /// The eventfd that the slot polls, if it does not simply park.
     pub(super) wake: Mutex<Option<Arc<OwnedFd>>>,
 }
@@ -48,7 +52,30 @@ impl Cancel {
 
     /// Cancels the task and wakes the slot if it is waiting.
     pub fn cancel(&self) {
+        self.asked.is_requeued.store(false, Ordering::Relaxed);
         self.ask(Urgency::Cancelled);
+    }
+
+    /// Cancels the task so that it can be queued again.
+    pub fn requeue(&self) {
+        self.asked.is_requeued.store(true, Ordering::Relaxed);
+        self.ask(Urgency::Cancelled);
+    }
+
+    pub(super) fn is_requeued(&self) -> bool {
+        self.asked.is_requeued.load(Ordering::Relaxed)
+    }
+
+    pub fn set_time_limit(&self, limit: Duration) {
+        self.asked.time_limit_us.store(limit.as_micros(), Ordering::Relaxed);
+    }
+
+    /// Returns the present time limit of a task whose description has `described`.
+    pub(super) fn time_limit(&self, described: Option<Duration>) -> Option<Duration> {
+        match self.asked.time_limit_us.load(Ordering::Relaxed) {
+            0 => described,
+            limit_us => Some(Duration(limit_us)),
+        }
     }
 
     /// Cancels the task because the worker is stopping.

@@ -55,6 +55,13 @@ pub(super) struct CommandRuntime {
     wake: Wake,
 }
 
+/// What earlier starts of one attempt have met.
+#[derive(Default)]
+struct Tries {
+    wait: ReadWait,
+    skips_last_save: bool,
+}
+
 /// The places where a run leaves news.
 struct Observed<'a> {
     /// It counts also if the run fails.
@@ -111,10 +118,11 @@ impl CommandRuntime {
         listed.is_at(RunningStage::Executed);
         let mut notes = std::mem::take(&mut setup.notes);
         let old = || stage.sources.old.clone().unwrap_or_default();
+        let is_from_unasked_save = setup.resumed.as_ref().is_some_and(|resumed| resumed.is_unasked);
         let saver = setup
             .resumed
             .take()
-            .map(|resumed| Saver::start(context, task, folder, resumed, old(), &wake));
+            .map(|resumed| Saver::start(context, task, folder, resumed, old(), &wake, cancel));
         let mut saver = saver.transpose()?;
         let software = setup.software.as_ref();
         let invocation = setup.invocation(context, task, folder, view);
@@ -125,7 +133,11 @@ impl CommandRuntime {
         if self.program.differs(task.spec, &command.program) {
             notes.push(Code::ChangedProgram, [CHANGED_PROGRAM.into()]);
         }
-        let enclosed = invocation.enclose(&mut command);
+        let mut enclosed = invocation.enclose(&mut command);
+        if let Some(paths) = &setup.stable_paths {
+            enclosed =
+                Some(paths.enclose(&mut command, enclosed.as_ref().unwrap_or(&context.spawner)));
+        }
         context.attachment.as_ref().map(|attachment| attachment.admit(task)).transpose()?;
         // Dropped on every path, which also kills processes that left the task's process group.
         let cgroup = self.context.spawner.cgroup(task.memory_bytes);
@@ -159,14 +171,19 @@ impl CommandRuntime {
         }
         around.reads = reads();
         around.read_met_outage = watched.as_ref().is_some_and(TaskReads::take_wait);
+        let mut has_saved = false;
         if let Some(saver) = saver {
             let is_sound = ended.as_ref().is_ok_and(|ended| ended.has_whole_files)
                 && around.reads == Reads::Complete;
-            let failures = saver.finish(cancel, || is_sound);
-            around.save_met_outage = failures.last_met_outage;
-            notes.push(Code::Checkpoint, failures.notice());
+            let saves = saver.finish(cancel, || is_sound);
+            has_saved = saves.has_saved;
+            around.save_met_outage = saves.last_met_outage;
+            notes.push(Code::Checkpoint, saves.notice());
         }
         let mut ended = ended?;
+        if let Some(paths) = setup.stable_paths.as_ref().filter(|_| ended.left_no_processes) {
+            paths.correct_links(folder)?;
+        }
         if is_disturbed() && !cancel.is_cancelled() {
             let text = "a task has changed a job: input that it shared with others";
             return Err(InputError::Trouble(text.to_owned()).into());
@@ -183,6 +200,10 @@ impl CommandRuntime {
         if let Some(step) = stage.sources.step.as_mut().filter(|_| around.disk == Disk::HadRoom) {
             ended.end = step.judge(ended.end);
         }
+        stage.doubts_last_save = is_from_unasked_save
+            && !has_saved
+            && matches!(ended.end, End::Failed { cause: Cause::None | Cause::Signal, .. })
+            && !cancel.is_cancelled();
         Ok(ended)
     }
 
@@ -231,13 +252,14 @@ fn explain(folder: &mut TaskFolder, reason: &str) {
 
 impl Runtime for CommandRuntime {
     fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending {
-        self.execute_after(ReadWait::default(), task, cancel)
+        self.execute_after(Tries::default(), task, cancel)
     }
 }
 
 impl CommandRuntime {
-    /// Executes a task. If an outage keeps it from starting, begins again in a new folder.
-    fn execute_after(&mut self, mut wait: ReadWait, task: &Task<'_>, cancel: &Cancel) -> Ending {
+    /// Executes a task. If an outage keeps it from starting, or its last save may be torn, begins again
+    /// in a new folder.
+    fn execute_after(&mut self, mut tries: Tries, task: &Task<'_>, cancel: &Cancel) -> Ending {
         let mut folder = match self.folder(task) {
             Ok(folder) => folder,
             Err(error) => {
@@ -271,6 +293,7 @@ impl CommandRuntime {
         // From here on, use the job merged with its stored description.
         let task = &Task { spec: view.map_or(task.spec, |view| &view.spec), ..*task };
         let mut stage = Stage::new(&task.spec.description.outputs);
+        stage.skips_last_save = tries.skips_last_save;
         let mut around = Circumstances::default();
         let ended = match &prepared {
             // The stored description was unavailable when the runtime was chosen. The next attempt
@@ -290,12 +313,14 @@ impl CommandRuntime {
             }),
             Err(missing) => Err(missing.clone().into()),
         };
-        if matches!(ended, Err(RunError::Outage(_))) && wait.goes_on(&self.context, cancel) {
+        let has_outage = matches!(ended, Err(RunError::Outage(_)));
+        if stage.doubts_last_save || has_outage && tries.wait.goes_on(&self.context, cancel) {
+            tries.skips_last_save |= stage.doubts_last_save;
             drop((stage, listed));
             if let Err(error) = folder.remove() {
                 tracing::warn!(%error, "the folder of a task cannot be cleared");
             }
-            return self.execute_after(wait, dispatched, cancel);
+            return self.execute_after(tries, dispatched, cancel);
         }
         let left_no_processes = ended.as_ref().is_ok_and(|ended| ended.left_no_processes);
         let has_run = ended.is_ok();
@@ -316,6 +341,9 @@ impl CommandRuntime {
         let has_outputs = !matches!(trace, FolderChange::Nothing)
             || !stage.sources.patterns.is_empty()
             || task.spec.options.start == Start::Workdir;
+        // A task that goes back to the queue has no outcome that could name them.
+        let has_outputs =
+            has_outputs && !(cancel.is_requeued() && ending.cause == Cause::Cancelled);
         let ending = if has_outputs {
             outputs::gather(ending, &mut folder, &stage.sources, &self.context, task, cancel)
         } else {

@@ -18,6 +18,7 @@ use super::invocation::Invocation;
 use super::mirror::Mirror;
 use super::per_task_inputs::PerTaskInputs;
 use super::software::{Software, Wish};
+use super::stable_paths::{StablePaths, UNSTABLE};
 use super::stage::Stage;
 use super::startup::Startup;
 use super::task::Task;
@@ -37,6 +38,7 @@ pub(super) struct Setup {
     pub(super) software: Option<Software>,
     /// Set for a job with `--checkpoint`.
     pub(super) resumed: Option<Resumed>,
+    pub(super) stable_paths: Option<StablePaths>,
     /// Remarks for the task's standard error.
     pub(super) notes: Notes,
 }
@@ -72,6 +74,9 @@ impl Setup {
             Some(_) => Some(Resumed::fresh(task, surroundings(folder, view), inherited)?),
             None => None,
         };
+        if let Some(checkpoint) = &mut checkpoint {
+            checkpoint.skips_last_save = stage.skips_last_save;
+        }
         let mut dates = Dates { latest: None };
         // A program such as make must not find its inputs newer than the files of its checkpoint.
         if let Some(checkpoint) = &mut checkpoint
@@ -114,11 +119,14 @@ impl Setup {
         if options.fills_inputs {
             own.add_paths(task.spec, &inputs, &mut places);
         }
+        let stable_paths =
+            options.autosaves.then(|| StablePaths::of(folder, &inputs, view, &own)).flatten();
         let mut resumed = None;
         if let Some(mut checkpoint) = checkpoint {
             folder.allow_checkpoints()?;
             checkpoint.surroundings.add_places(own.paths());
             checkpoint.surroundings.add_places(stage.sources.step.iter().map(|step| &*step.root));
+            checkpoint.surroundings.add_places(stable_paths.iter().flat_map(StablePaths::paths));
             resumed = Some(checkpoint.restore(&context.client, folder, cancel)?);
         }
         if let Some(step) = &stage.sources.step {
@@ -127,6 +135,9 @@ impl Setup {
         let mut notes = Notes::default();
         notes.push(Code::IncompleteInput, input_gaps);
         notes.push(Code::Checkpoint, resumed.as_ref().and_then(|resumed| resumed.note.clone()));
+        if options.autosaves && stable_paths.is_none() {
+            notes.push(Code::Checkpoint, [UNSTABLE.to_owned()]);
+        }
         if let Some(start) = &options.mirrored
             && let Some(view) = view
         {
@@ -156,6 +167,7 @@ impl Setup {
                 .map(|wish| context.provide(&wish, startup, cancel))
                 .transpose()?,
             resumed,
+            stable_paths,
             notes,
         })
     }

@@ -34,6 +34,10 @@ pub(super) struct Stage {
     layer: Option<WritableInputs>,
     mounts: InputMounts,
     pub(super) held: HeldInputs,
+    /// True if the task starts from the save before its last one.
+    pub(super) skips_last_save: bool,
+    /// True if it has failed right after going on from a save that its worker made unasked.
+    pub(super) doubts_last_save: bool,
 }
 
 impl Stage {
@@ -47,6 +51,8 @@ impl Stage {
             layer: None,
             mounts: InputMounts::default(),
             held: HeldInputs::default(),
+            skips_last_save: false,
+            doubts_last_save: false,
         }
     }
 

@@ -6,15 +6,13 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 use client::internal::{Code, write_notice};
+use proto::gap::{self, END_BYTES};
 use proto::limits::STREAM_BYTES;
 use proto::segment::NOTICE_PREFIX;
 use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::secrets::{MASK, Secrets};
 use crate::spawn::await_copying;
-
-/// The size of the head and of the tail.
-pub(crate) const END_BYTES: u64 = STREAM_BYTES / 2;
 
 /// The notice for a standard output, which may be the task's result, in which a secret was hidden.
 pub(super) const MASKED: &str =
@@ -52,7 +50,7 @@ impl Stream {
             && let Some((file, length)) = open_if_longer(path, longest)?
         {
             let missing = self.cut_bytes + length - STREAM_BYTES;
-            let notice = format!("\n[remuda: {missing} bytes are missing here]\n");
+            let notice = gap::line(missing);
             move_end(&file, length, notice.as_bytes())?;
             self.tail_offset = Some(END_BYTES + notice.len() as u64);
         }

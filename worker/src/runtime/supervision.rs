@@ -25,6 +25,9 @@ use crate::spawn::{Answer, Blame, Running};
 /// The interval between checks of a task's memory and output size.
 pub(super) const SAMPLE: Duration = Duration::from_millis(100);
 
+/// How much later than its task a worker may get the signal of a batch system.
+const SIGNAL_DELAY: Duration = Duration::from_secs(1);
+
 /// The exit code of a process killed by SIGKILL.
 pub(super) const EXIT_KILLED: i32 = -9;
 
@@ -82,7 +85,7 @@ pub(super) struct Supervision<'a> {
     cancel: &'a Cancel,
     running: Running,
     phase: Phase,
-    time_limit: Option<Instant>,
+    started: Instant,
     sample_due: Instant,
     memory: Memory<'a>,
     hit_process_limit: bool,
@@ -103,14 +106,13 @@ impl<'a> Supervision<'a> {
         cgroup: Option<&'a Cgroup>,
     ) -> Supervision<'a> {
         let now = context.clock.now();
-        let description = &task.spec.description;
         Supervision {
             context,
             task,
             cancel,
             running,
             phase: Phase::Running,
-            time_limit: description.time_limit.map(|limit| now + limit),
+            started: now,
             sample_due: now + SAMPLE,
             memory: Memory::new(task.memory_bytes, cgroup),
             hit_process_limit: false,
@@ -124,6 +126,40 @@ impl<'a> Supervision<'a> {
     /// `reads` tells whether a read of the task's inputs has failed so far.
     pub(super) fn wait(
         mut self,
+        folder: &mut TaskFolder,
+        wake: &OwnedFd,
+        mut saver: Option<&mut Saver>,
+        reads: &dyn Fn() -> Reads,
+    ) -> Result<Ended, RunError> {
+        saver.as_ref().inspect(|saver| saver.watch(Some(self.running.helper_pid())));
+        let ended = self.follow(folder, wake, saver.as_deref_mut(), reads);
+        if let Some(saver) = saver {
+            saver.watch(None);
+            if ended.as_ref().is_ok_and(|ended| self.has_stopped_cleanly(ended)) {
+                saver.save_at_end();
+            }
+        }
+        ended
+    }
+
+    /// Returns true if a task with `--autosave` was told to stop, and has ended within its grace.
+    fn has_stopped_cleanly(&self, ended: &Ended) -> bool {
+        if !self.task.spec.options.autosaves || !ended.left_no_processes {
+            return false;
+        }
+        match self.phase {
+            Phase::Stopping { cause, .. } => matches!(cause, Cause::Cancelled | Cause::TimeLimit),
+            Phase::Killed { .. } => false,
+            Phase::Running => {
+                let clock = self.context.clock;
+                self.cancel.wait(clock, clock.now() + SIGNAL_DELAY);
+                self.cancel.is_stopping()
+            }
+        }
+    }
+
+    fn follow(
+        &mut self,
         folder: &mut TaskFolder,
         wake: &OwnedFd,
         mut saver: Option<&mut Saver>,
@@ -225,8 +261,12 @@ impl<'a> Supervision<'a> {
         })
     }
 
+    fn time_limit(&self) -> Option<Instant> {
+        Some(self.started + self.cancel.time_limit(self.task.spec.description.time_limit)?)
+    }
+
     fn timeout(&self) -> Duration {
-        let until = match (self.phase, self.time_limit) {
+        let until = match (self.phase, self.time_limit()) {
             // A cancellation before `wake` was registered did not signal it, so do not block.
             (Phase::Running, _) if self.cancel.is_cancelled() => return Duration::ZERO,
             (Phase::Running, Some(limit)) => limit.min(self.sample_due),
@@ -286,7 +326,8 @@ impl<'a> Supervision<'a> {
         let (cause, kill_at) = match self.phase {
             Phase::Running => {
                 let cancelled = self.cancel.is_cancelled().then_some(Cause::Cancelled);
-                let late = self.time_limit.filter(|limit| *limit <= now).map(|_| Cause::TimeLimit);
+                let late =
+                    self.time_limit().filter(|limit| *limit <= now).map(|_| Cause::TimeLimit);
                 let Some(cause) = cancelled.or(late).or(excess) else { return Ok(()) };
                 if grace != Duration::ZERO {
                     saver.inspect(|saver| saver.expect_end());
@@ -302,8 +343,10 @@ impl<'a> Supervision<'a> {
             }
             Phase::Killed { .. } => return Ok(()),
         };
-        // A stopping worker shortens a grace period that has already begun.
-        let kill_at = kill_at.min(now + self.cancel.grace(grace));
+        // A stopping worker shortens a grace period that has already begun, unless a save depends on it.
+        let is_whole =
+            self.task.spec.options.autosaves && !self.cancel.only_killing().is_cancelled();
+        let kill_at = kill_at.min(now + if is_whole { grace } else { self.cancel.grace(grace) });
         self.phase = Phase::Stopping { cause, kill_at };
         if kill_at <= now {
             self.running.kill();

@@ -50,6 +50,7 @@ struct Process {
     start: u64,
     resident_pages: u64,
     is_ended: bool,
+    is_stopped: bool,
 }
 
 impl Process {
@@ -65,6 +66,7 @@ impl Process {
         Some(Process {
             pid,
             is_ended: matches!(*fields.first()?, "Z" | "X"),
+            is_stopped: matches!(*fields.first()?, "T" | "t"),
             parent: fields.get(1)?.parse().ok()?,
             group: fields.get(2)?.parse().ok()?,
             start: fields.get(19)?.parse().ok()?,
@@ -93,10 +95,11 @@ impl Process {
         let Ok(environment) = std::fs::read(format!("/proc/{}/environ", self.pid)) else {
             return false;
         };
-        let mut prefix = format!("{OUTPUTS_VARIABLE}=").into_bytes();
-        prefix.extend_from_slice(folder.as_os_str().as_bytes());
-        prefix.push(b'/');
-        environment.split(|&byte| byte == 0).any(|variable| variable.starts_with(&prefix))
+        // With `--autosave`, only the second has the path that the worker knows.
+        [OUTPUTS_VARIABLE, crate::checkpoint::VARIABLE].iter().any(|name| {
+            let prefix = [name.as_bytes(), b"=", folder.as_os_str().as_bytes(), b"/"].concat();
+            environment.split(|&byte| byte == 0).any(|variable| variable.starts_with(&prefix))
+        })
     }
 }
 
@@ -184,20 +187,8 @@ fn user_of(pid: Pid) -> Option<u32> {
     line.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// Returns the children of a process. The kernel's lists may miss one while others end.
-fn listed_children(parent: Pid) -> Vec<Process> {
-    let threads = std::fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten();
-    let lists: String =
-        threads.flat_map(|it| std::fs::read_to_string(it.path().join("children"))).collect();
-    lists
-        .split_ascii_whitespace()
-        .filter_map(|it| Process::read(Pid::from_raw(it.parse().ok()?)?))
-        .collect()
-}
-
-/// Returns the bytes of memory of a task. Its helper inherits orphans, and has no other descendants.
-/// A shared page counts once. If the result is at most `known`, it may be too high.
-pub(crate) fn task_memory(helper: Pid, known: u64) -> u64 {
+/// Returns the processes below a helper, each after its parent.
+fn descendants(helper: Pid) -> Vec<Process> {
     let has_lists = Path::new("/proc/thread-self/children").exists();
     let mut others = if has_lists { Vec::new() } else { Process::all().unwrap_or_default() };
     let mut parents = vec![helper];
@@ -212,6 +203,44 @@ pub(crate) fn task_memory(helper: Pid, known: u64) -> u64 {
         parents.extend(children.iter().map(|it| it.pid));
         own.extend(children);
     }
+    own
+}
+
+/// Returns the living processes below a helper, each after its parent, with their start times.
+pub(super) fn living_below(helper: Pid) -> Vec<(Pid, u64)> {
+    let living = descendants(helper).into_iter().filter(|process| !process.is_ended);
+    living.map(|process| (process.pid, process.start)).collect()
+}
+
+/// Returns true if a process ID still means the process with this start time.
+pub(super) fn is_same(pid: Pid, start: u64) -> bool {
+    Process::read(pid).is_some_and(|process| process.start == start)
+}
+
+/// Returns true if no thread of a process can run.
+pub(super) fn is_at_rest(pid: Pid) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let mut threads = threads.filter_map(|thread| {
+        Process::read(Pid::from_raw(thread.file_name().to_str()?.parse().ok()?)?)
+    });
+    threads.all(|thread| thread.is_stopped || thread.is_ended)
+}
+
+/// Returns the children of a process. The kernel's lists may miss one while others end.
+fn listed_children(parent: Pid) -> Vec<Process> {
+    let threads = std::fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten();
+    let lists: String =
+        threads.flat_map(|it| std::fs::read_to_string(it.path().join("children"))).collect();
+    lists
+        .split_ascii_whitespace()
+        .filter_map(|it| Process::read(Pid::from_raw(it.parse().ok()?)?))
+        .collect()
+}
+
+/// Returns the bytes of memory of a task. Its helper inherits orphans, and has no other descendants.
+/// A shared page counts once. If the result is at most `known`, it may be too high.
+pub(crate) fn task_memory(helper: Pid, known: u64) -> u64 {
+    let own = descendants(helper);
     let resident =
         |it: &Process| it.resident_pages.saturating_mul(rustix::param::page_size() as u64);
     let bound = own.iter().map(resident).sum();

@@ -8,7 +8,10 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, symlink};
+use std::os::unix::process::CommandExt;
 use std::path::{Component, Path, PathBuf};
+use std::process::Stdio;
+use std::sync::LazyLock;
 
 use node::descriptors::path_of;
 use proto::description::CONDA_PREFIX;
@@ -44,6 +47,8 @@ pub(crate) struct Root {
     pub(crate) has_gpu: bool,
     /// The machine's folders that the image gets at the same paths.
     pub(crate) folders: Vec<PathBuf>,
+    /// Further paths of the machine, each with the path at which processes see it.
+    pub(crate) bound: Vec<(PathBuf, PathBuf)>,
     /// A helper sees only the mounts that are older than itself.
     pub(crate) newest_mount: PathBuf,
     /// These differ if another folder has taken one of the paths. A helper would keep the old one.
@@ -106,6 +111,8 @@ impl Entrance {
         let mut added = Vec::from_iter(
             self.root.conda.clone().map(|it| (CONDA_PREFIX.into(), Content::Bound(it))),
         );
+        let bound = self.root.bound.iter().cloned();
+        added.extend(bound.map(|(from, to)| (to, Content::Bound(from))));
         if self.root.image.is_some() {
             added.extend(self.additions(base, host));
         }
@@ -211,6 +218,23 @@ impl Entrance {
         }
         Ok(())
     }
+}
+
+/// Returns true if this machine lets a helper enter a root. Only a trial shows that.
+pub(crate) fn has_mount_namespaces() -> bool {
+    static ANSWER: LazyLock<bool> = LazyLock::new(|| {
+        let trial = || {
+            unshare(libc::CLONE_NEWNS)
+                .or_else(|_| unshare(libc::CLONE_NEWUSER | libc::CLONE_NEWNS))?;
+            Ok(mount_change(c"/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?)
+        };
+        let mut command = std::process::Command::new("/proc/self/exe");
+        command.arg("--help").stdout(Stdio::null()).stderr(Stdio::null());
+        // SAFETY: between fork and exec, the closure makes only system calls.
+        unsafe { command.pre_exec(trial) };
+        command.status().is_ok()
+    });
+    *ANSWER
 }
 
 fn unshare(flags: libc::c_int) -> io::Result<()> {

@@ -83,7 +83,7 @@ impl Cluster {
             ));
         }
         let jobs = keepers.keepers.iter().filter(|it| it.job.is_some()).count() as u64;
-        let names = keepers.keepers.len() as u64 - jobs;
+        let names = keepers.keepers.iter().filter(|it| it.is_name()).count() as u64;
         let mut found = DataCheck { names, jobs, verified: options.verify, ..DataCheck::default() };
         let depth = if options.verify { Depth::Verify } else { Depth::Count };
         let mut checkup = client.check_keepers::<ClientError>(&keepers, depth, &mut |blocks| {

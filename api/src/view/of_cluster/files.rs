@@ -86,6 +86,16 @@ impl Entry {
         Entry::new(format!("{task}@{label}").as_bytes(), EntryKind::Folder)
     }
 
+    pub(crate) fn of_running(file: &proto::messages::running::RunningFile) -> Entry {
+        let of = |kind| Entry::new(&file.path, kind);
+        match &file.target {
+            Some(target) => Entry { target: Some(lossy(target)), ..of(EntryKind::Link) },
+            None => {
+                Entry { mode: Some(file.mode), bytes: Some(file.size_bytes), ..of(EntryKind::File) }
+            }
+        }
+    }
+
     pub(crate) fn of_resolved(name: &OsStr, found: &Resolved) -> Vec<Entry> {
         let of = |kind| Entry::new(name.as_encoded_bytes(), kind);
         match found {

@@ -13,6 +13,7 @@ pub(crate) mod pools;
 pub(crate) mod ring;
 pub(crate) mod secrets;
 pub(crate) mod shared_machines;
+pub(crate) mod space;
 pub(crate) mod status;
 pub(crate) mod storage;
 pub(crate) mod survey;

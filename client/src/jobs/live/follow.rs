@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use proto::gap::{self, END_BYTES};
 use proto::ids::{JobId, TaskIndex};
 use proto::segment::Output;
 use proto::status::{Cause, OutputKind, TaskState};
@@ -297,6 +298,12 @@ impl TaskFollow<'_> {
         let attempt = unread.attempt;
         let kind = stream.kind;
         let offset = unread.offset;
+        let is_past_head =
+            self.position.attempt() == Some(attempt) && self.position.offset(kind) > END_BYTES;
+        if offset == 0 && stream.is_cut && is_past_head {
+            let behind_head = self.workers.client.read_output_piece(stream, END_BYTES)?;
+            self.position.pass_gap(kind, gap::read(&behind_head).unwrap_or(u64::MAX));
+        }
         let content = self.workers.client.read_output_piece(stream, offset)?;
         let shown = self.position.recorded(Chunk { attempt, kind, offset, content: &content });
         self.events.extend(shown.into_iter().map(FollowEvent::Shown));

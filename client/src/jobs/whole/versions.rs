@@ -73,6 +73,7 @@ impl Client {
         let mut options = full.options();
         // These decide only about checkpoints.
         options.fresh_from = None;
+        options.checkpoint_version = None;
         options.results.clear();
         Ok(Version {
             description: checkpoint_version(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use node::logic::network::{Peer, Sender};
+use proto::description::time_limit_of;
 use proto::ids::{JobId, LogIndex, RequestId};
 use proto::limits::FRAME_BYTES;
 use proto::messages::node::{FeedBatch, FeedItem, FeedPull};
@@ -146,6 +147,7 @@ fn record(cluster: &Cluster, pull: &Pull, batch: FeedBatch, entries: &[FeedEntry
                 index: index.0,
                 kind: FeedKind::JobChanged.to_wire(),
                 job_uuid: id.to_wire(),
+                task_count: time_limit_of(&job.record).unwrap_or_default().as_micros(),
                 priority: job.priority,
                 is_held: u8::from(job.is_held),
                 ..FeedItem::default()

@@ -75,6 +75,8 @@ pub(crate) struct StorageWatch {
     removing: BTreeSet<NodeId>,
     /// True if a node has reported more damaged blocks than it has repaired.
     has_new_damage: bool,
+    /// True if a node has reported little room.
+    has_shortage: bool,
     /// The last round whose live set some nodes cannot read, and those nodes.
     unreadable: (u64, BTreeSet<NodeId>),
     /// The number of such rounds right before that one.
@@ -100,6 +102,7 @@ impl StorageWatch {
             under_way: BTreeSet::new(),
             removing: BTreeSet::new(),
             has_new_damage: false,
+            has_shortage: false,
             unreadable: (0, BTreeSet::new()),
             unreadable_before: 0,
         }
@@ -144,6 +147,15 @@ impl StorageWatch {
     /// Returns true once after a report of new damage.
     pub(crate) fn take_new_damage(&mut self) -> bool {
         std::mem::take(&mut self.has_new_damage)
+    }
+
+    pub(crate) fn note_shortage(&mut self) {
+        self.has_shortage = true;
+    }
+
+    /// Returns true once after a report of little room.
+    pub(crate) fn take_shortage(&mut self) -> bool {
+        std::mem::take(&mut self.has_shortage)
     }
 
     /// Records the `unreadable_round` of a report.

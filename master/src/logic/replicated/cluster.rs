@@ -13,6 +13,7 @@ mod followers;
 mod grants;
 mod merges;
 mod reused;
+pub(crate) mod undo;
 mod wholes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,7 @@ use crate::logic::replicated::data::collections::Collections;
 use crate::logic::replicated::data::losses::Losses;
 use crate::logic::replicated::data::merges::SegmentMerges;
 use crate::logic::replicated::data::ring::Rings;
+use crate::logic::replicated::data::trash::Trash;
 use crate::logic::replicated::machines::nodes::Nodes;
 use crate::logic::replicated::machines::profiles::Profiles;
 use crate::logic::replicated::machines::registration::Registration;
@@ -167,6 +169,9 @@ pub struct Cluster {
     /// The checkpoints of tasks that are not done.
     #[serde(skip)]
     pub(crate) checkpoints: Checkpoints,
+    /// The names and jobs that can be brought back.
+    #[serde(skip)]
+    pub(crate) trash: Trash,
     /// The jobs that the current entry has ended. Empty between entries.
     #[serde(skip)]
     pub(crate) just_ended: Vec<JobId>,
@@ -326,6 +331,13 @@ impl Cluster {
                 self.losses.doubt(index, log_time_us);
                 Output::Noted
             }
+            Command::EmptyTrash { until_us } => {
+                self.empty_trash(until_us);
+                if until_us == u64::MAX && !self.is_deletion_paused() {
+                    self.collections.ask();
+                }
+                Output::Noted
+            }
             Command::Check => {
                 self.begin_check(index, log_time_us);
                 Output::Noted
@@ -407,7 +419,7 @@ impl Cluster {
             ClientChange::Transaction { compares, writes, stored_round } => {
                 let names = writes.iter().filter(|it| it.key.starts_with(name::PREFIX));
                 let names = names.map(|it| it.key.clone()).collect();
-                let output = self.transact(&compares, writes, stored_round, index);
+                let output = self.transact(&compares, writes, stored_round, index, log_time_us);
                 if matches!(output, Output::Transaction { is_applied: true, .. }) {
                     self.own_names(actor.as_ref(), names);
                 }
@@ -451,6 +463,7 @@ impl Cluster {
                 Output::refused(ErrorCode::NotAllowed, text)
             }
             ClientChange::Ring { change: RingChange::Collection, .. } => {
+                self.empty_trash(u64::MAX);
                 self.collections.ask();
                 if self.format >= 4 {
                     self.collections.backoff_until_us = 0;
@@ -489,6 +502,7 @@ impl Cluster {
         writes: Vec<Write>,
         stored_round: u64,
         index: LogIndex,
+        log_time_us: u64,
     ) -> Output {
         if let Some(refusal) = self.refuse_expired_stamp(stored_round) {
             return refusal;
@@ -497,8 +511,10 @@ impl Cluster {
             write.key.starts_with(name::PREFIX) && self.keyspace.get(&write.key).is_some()
         };
         let lets_go = writes.iter().any(is_name);
+        let displaced = self.displaced_names(&writes, log_time_us);
         let output = self.keyspace.transact(compares, writes, index);
         if lets_go && matches!(output, Output::Transaction { is_applied: true, .. }) {
+            displaced.into_iter().for_each(|(name, removed)| self.trash.add(index, name, removed));
             self.collections.note_released();
         }
         output

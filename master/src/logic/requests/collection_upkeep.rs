@@ -24,6 +24,12 @@ impl Master {
         let round = self.next_round().filter(|(_, due_us)| *due_us <= log_time_us);
         let command = if self.storage.take_new_damage() {
             Command::Damaged
+        } else if self.storage.take_shortage() && self.cluster().trash_due_us().is_some() {
+            Command::EmptyTrash { until_us: u64::MAX }
+        } else if self.cluster().trash_due_us().is_some_and(|due_us| due_us <= log_time_us) {
+            Command::EmptyTrash {
+                until_us: log_time_us.saturating_sub(self.cluster().undo_time_us()),
+            }
         } else if let Some((round, _)) = round.filter(|(round, _)| self.may_begin(now, *round)) {
             Command::Collection { round }
         } else if self.next_check_us().is_some_and(|due_us| due_us <= log_time_us) {
@@ -40,6 +46,7 @@ impl Master {
     pub(crate) fn collection_deadline(&self) -> Option<Instant> {
         self.may_propose_upkeep().then_some(())?;
         let times = self.next_round().map(|it| it.1).into_iter().chain(self.next_check_us());
+        let times = times.chain(self.cluster().trash_due_us());
         let waits = times.map(|due_us| due_us.saturating_sub(self.log_time_us()));
         let wait = waits.filter(|wait| *wait > 0).min();
         let due = wait.map(|wait| self.now + Duration::from_micros(wait));

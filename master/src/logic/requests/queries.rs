@@ -24,6 +24,9 @@ use proto::messages::loss::LossQuery;
 use proto::messages::node::{NodeEntry, NodeList, RingQuery, RingStatusQuery};
 use proto::messages::owner::OwnerQuery;
 use proto::messages::part::{DetailQuery, PartQuery};
+use proto::messages::running::RightQuery;
+use proto::messages::session::Done;
+use proto::messages::space::{TrashList, TrashQuery};
 use proto::messages::summary::{FailureQuery, JobSearch, TaskMapQuery};
 use proto::record::{Message, Record, RecordError, Records, encode};
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
@@ -41,6 +44,20 @@ use crate::logic::replicated::work::jobs::Job;
 
 /// The number of segment ranges after which a reply ends, which take 8 MiB.
 const ANSWER_RANGES: usize = (8 << 20) / size_of::<SegmentRange>();
+
+/// Refuses a key that is neither that of the job's owner nor that of an admin.
+fn check_right(query: &RightQuery, cluster: &Cluster) -> Result<(), Output> {
+    let actor = cluster.access.actor(proto::access::PublicKey(query.public_key))?;
+    let id = JobId::from(query.job_uuid);
+    if actor.is_admin() {
+        Ok(())
+    } else if id.is_nil() {
+        Err(Output::refused(ErrorCode::NotAllowed, "only an admin may do this for all jobs"))
+    } else {
+        job(cluster, id)?;
+        cluster.authorize_job(&actor, id)
+    }
+}
 
 /// Answers a query. The error is the refusal to send to the client.
 pub(crate) fn answer(
@@ -84,6 +101,20 @@ pub(crate) fn answer(
             let entries = cluster.checkpoints_of(&record.read()?, around.log_time_us);
             let list = CheckpointList { index: cluster.applied.0, ..CheckpointList::default() };
             vec![encode(&list, &[bytes_of(&entries)])]
+        }
+        RightQuery::TYPE => {
+            check_right(&record.read()?, cluster)?;
+            vec![encode(&Done { index: cluster.applied.0, ..Done::default() }, &[])]
+        }
+        TrashQuery::TYPE => {
+            let (_, [selector]) = record.open::<TrashQuery, 1>()?;
+            let entries =
+                cluster.trash_entries(&String::from_utf8_lossy(selector), around.log_time_us);
+            let list = TrashList { index: cluster.applied.0, ..TrashList::default() };
+            vec![encode(
+                &list,
+                &[&postcard::to_stdvec(&entries).expect("entries have an encoding")],
+            )]
         }
         JobList::TYPE => {
             let query = record.read::<JobList>()?;

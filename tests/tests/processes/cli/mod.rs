@@ -379,6 +379,9 @@ const JSON: &[(&str, &[&str])] = &[
     ("remuda hold", &["hold", "sleeps", "--json"]),
     ("remuda release", &["release", "sleeps", "--json"]),
     ("remuda priority", &["priority", "sleeps", "--json", "3"]),
+    ("remuda update", &["update", "sleeps", "--json", "--time-limit", "1h"]),
+    ("remuda df --usage", &["df", "--usage", "--json"]),
+    ("remuda undo", &["undo", "--json"]),
     ("remuda results", &["results", "prints", "--json"]),
     ("remuda accounting", &["accounting", "prints", "--json"]),
     ("remuda report", &["report", "first", "--json"]),
@@ -423,6 +426,7 @@ fn json_is_as_documented() {
     write(cluster.place(), "folder/inner/file", "x");
     std::os::unix::fs::symlink("file", cluster.place().join("folder/link")).unwrap();
     cluster.run(&["put", "folder", "folder"]).ok();
+    cluster.prints("remuda put folder removed >&2; remuda rm removed", "");
     cluster.run(&["kv", "put", "a", "1"]).ok();
     let script = "echo out; echo x > $REMUDA_OUTPUTS/x; ln -s x $REMUDA_OUTPUTS/y; \
                   mkdir $REMUDA_OUTPUTS/z; exit $((REMUDA_TASK * 3))";

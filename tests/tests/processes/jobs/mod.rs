@@ -9,5 +9,6 @@ pub(crate) mod live;
 pub(crate) mod plain;
 pub(crate) mod released_uuids;
 pub(crate) mod retries;
+pub(crate) mod running;
 pub(crate) mod task_reuse;
 pub(crate) mod watch;

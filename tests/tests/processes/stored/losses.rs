@@ -99,6 +99,7 @@ fn rounds_of_the_set_period_need_no_free_slot() {
     cluster.prints(
         "remuda submit --array 1-5 -- sleep 200 >&2; echo a >a; file=$(remuda put a a)
          until remuda status last | grep -q '^running *4'; do sleep 0.1; done
+         remuda cluster setting undo_periods 1 >&2
          remuda cluster setting sweep_period_s; remuda cluster setting sweep_period_s 2; remuda rm a >&2
          while remuda cat $file >&2; do sleep 0.3; done",
         "3600\n2\n",

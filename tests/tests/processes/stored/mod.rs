@@ -17,3 +17,4 @@ pub(crate) mod mount_comparison;
 pub(crate) mod registers;
 pub(crate) mod replicas;
 pub(crate) mod shared_machines;
+pub(crate) mod space;

@@ -24,17 +24,20 @@ const SCRIPT: &str = "#!/bin/sh\n#REMUDA --retries 2 --mem 1G --output a --env A
 const ROWS: &[Row] = &[
     Row { flags: "", rust: |_, _| {}, http: "{}", python: "" },
     Row {
-        flags: "--cpus 1 --mem 1G,2G --checkpoint 5m --resource gpu=2 --time-limit 90s --time-request 1m --grace 0 --retries 3 \
+        flags: "--cpus 1 --mem 1G,2G --checkpoint 5m --autosave --preemptible --resource gpu=2 --time-limit 90s --time-request 1m --grace 0 --retries 3 \
                 --at-most 4 --at-most lab=5",
         rust: |it, _| {
             it.cpus(1.0).memory(1 << 30).time_limit(Duration::from_secs(90)).retries(3);
             it.time_request(Duration::from_secs(60)).grace(Duration::ZERO);
             it.memory_sizes(1 << 30, 2 << 30).checkpoint(Duration::from_secs(300));
+            it.autosave(true).preemptible(true);
             it.limits(Limits::new().resource("gpu", 2).at_most(4).at_most_named("lab", 5));
         },
-        http: r#"{"cpus": 1, "mem": "1G,2G", "checkpoint": 300, "resources": {"gpu": 2}, "time_limit": 90, "time_request": "1m",
+        http: r#"{"cpus": 1, "mem": "1G,2G", "checkpoint": 300, "autosave": true, "preemptible": true,
+                  "resources": {"gpu": 2}, "time_limit": 90, "time_request": "1m",
                   "grace": 0, "retries": 3, "at_most": {"": 4, "lab": 5}}"#,
-        python: r#"cpus=1, mem=("1G", 2 << 30), checkpoint="5m", gpus=2, time_limit=90, time_request="1m", grace=0, retries=3,
+        python: r#"cpus=1, mem=("1G", 2 << 30), checkpoint="5m", autosave=True, preemptible=True,
+                   gpus=2, time_limit=90, time_request="1m", grace=0, retries=3,
                    at_most={"": 4, "lab": 5}"#,
     },
     Row {

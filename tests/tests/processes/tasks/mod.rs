@@ -1,5 +1,6 @@
 //! Tests what a task sees, may use and leaves.
 
+pub(crate) mod autosave;
 pub(crate) mod checkpoints;
 pub(crate) mod descriptors;
 pub(crate) mod fetches;

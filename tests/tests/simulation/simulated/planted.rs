@@ -54,6 +54,14 @@ fn bugs_about_long_tasks_retries_and_bad_machines_are_found_by_their_stories() {
         (nameless, machines::a_node_is_rolled_back("b2", Some(nameless))),
         (InjectedBug::ShiftedRetry, results::retries_add_up(Some(InjectedBug::ShiftedRetry))),
         (InjectedBug::LostDelay, results::retries_wait(Some(InjectedBug::LostDelay))),
+        (
+            InjectedBug::GreedyPreemption,
+            results::urgent_tasks_preempt(Some(InjectedBug::GreedyPreemption)),
+        ),
+        (
+            InjectedBug::CostlyPreemption,
+            results::urgent_tasks_preempt(Some(InjectedBug::CostlyPreemption)),
+        ),
         (passed, results::a_follower_passes_failed_tasks(Some(passed))),
         (duplicate, machines::two_attempts_end(Some(duplicate))),
         (
@@ -82,7 +90,7 @@ macro_rules! found {
             // Only their scripted scenarios find these bugs; the seeds do not.
             all.extend([InjectedBug::HastyTakeover, InjectedBug::KilledElder, InjectedBug::BlindRetry]);
             all.extend([InjectedBug::NoIntroduction, InjectedBug::ShiftedRetry, InjectedBug::PassedFailure]);
-            all.push(InjectedBug::LostDelay);
+            all.extend([InjectedBug::LostDelay, InjectedBug::GreedyPreemption, InjectedBug::CostlyPreemption]);
             // The seeds need too long for these.
             all.extend([InjectedBug::UnheardSignal, InjectedBug::DuplicateCompletion]);
             assert!(InjectedBug::ALL.iter().all(|mistake| all.contains(mistake)));

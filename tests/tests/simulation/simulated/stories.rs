@@ -118,6 +118,18 @@ fn a_failed_task_holds_back_only_its_own_follower() {
 }
 
 #[test]
+fn urgent_tasks_run_at_once_and_the_preempted_ones_later() {
+    let reported = results::urgent_tasks_preempt(None);
+    happened(&reported, &[]);
+    let urgent = reported.job(SECOND_JOB);
+    assert_eq!((reported.job(JOB).state, urgent.state), (JobState::Done, JobState::Done));
+    assert!(urgent.finished_us - urgent.submitted_us < 7_000_000, "its tasks take 5 s");
+    let mut attempts = reported.notes.attempts(JOB);
+    attempts.sort_unstable();
+    assert_eq!(attempts, [1, 1, 2, 2]);
+}
+
+#[test]
 fn a_retry_waits_for_its_delay() {
     let reported = results::retries_wait(None);
     happened(&reported, &[]);

@@ -285,7 +285,7 @@ impl Fixture {
 
     pub(super) fn cancelled(&self) -> Vec<u32> {
         let slot = |effect: &Effect| match effect {
-            Effect::Cancel { slot } => Some(*slot),
+            Effect::Cancel { slot } | Effect::Requeue { slot } => Some(*slot),
             _ => None,
         };
         self.effects.iter().filter_map(slot).collect()

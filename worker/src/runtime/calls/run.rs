@@ -166,7 +166,15 @@ impl<'a> Run<'a> {
             let mut resumed = fresh.restore(&self.context.client, folder, self.cancel)?;
             let note = resumed.note.take();
             self.saver = Some((
-                Saver::start(self.context, &self.task, folder, resumed, Default::default(), wake)?,
+                Saver::start(
+                    self.context,
+                    &self.task,
+                    folder,
+                    resumed,
+                    Default::default(),
+                    wake,
+                    self.cancel,
+                )?,
                 note,
             ));
         }
@@ -312,10 +320,8 @@ impl<'a> Run<'a> {
             let now = self.context.clock.now();
             let imports = if self.is_preparing { START } else { Duration::ZERO };
             let limit = self
-                .task
-                .spec
-                .description
-                .time_limit
+                .cancel
+                .time_limit(self.task.spec.description.time_limit)
                 .map(|limit| self.limit_from + limit + imports);
             interpreter.sampled_bytes = 0;
             let cause = interpreter.exceeded_limit(now, exit_code.is_some())?;

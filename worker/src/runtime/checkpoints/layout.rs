@@ -19,6 +19,10 @@ pub(super) const FOLDERS: [&str; 2] = [SCRATCH, WORK];
 /// the task's own inputs.
 pub(super) const FACTS: &str = "facts-1";
 
+/// A save that the task has not asked for may have caught it in the middle of a write. Such a tree has the
+/// save before it under this name, or an empty folder if it is the first.
+pub(super) const BEFORE: &str = "before";
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Facts {
     pub(super) surroundings: Surroundings,

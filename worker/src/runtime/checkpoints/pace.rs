@@ -9,7 +9,7 @@ const MARGIN: Duration = Duration::from_secs(2);
 pub(super) struct Pace {
     interval: Duration,
     /// The time at which the task will get SIGTERM, by its time limit or the end of its worker.
-    end: Option<Instant>,
+    pub(super) end: Option<Instant>,
     /// The start of the attempt, or the end of its last save.
     saved_at: Instant,
     asked_at: Instant,
@@ -31,6 +31,11 @@ impl Pace {
         let step = self.longest_step;
         let is_near = |left: Duration| left <= step.times(2) + MARGIN && left <= unsaved + step;
         unsaved >= self.interval || self.end.is_some_and(|end| is_near(end.since(now)))
+    }
+
+    /// Returns the time of the next save that the task has not asked for.
+    pub(super) fn next_unasked(&self) -> Instant {
+        self.saved_at + self.interval
     }
 
     pub(super) fn saved(&mut self, now: Instant) {

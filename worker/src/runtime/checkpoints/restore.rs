@@ -21,7 +21,7 @@ use proto::time::Duration;
 use proto::tree::{Entry, Folder, ModificationTime, Node, TreeError};
 use rustix::fs::{AtFlags, OFlags, linkat, unlinkat};
 
-use super::layout::{FACTS, FOLDERS, Facts, Surroundings};
+use super::layout::{BEFORE, FACTS, FOLDERS, Facts, Surroundings};
 use crate::inputs::dates::time_ago;
 use crate::inputs::placeholders::origin;
 use crate::inputs::{InputError, missing};
@@ -49,6 +49,12 @@ pub(in crate::runtime) struct Resumed {
     pub(super) inputs_time: ModificationTime,
     /// If a checkpoint was restored: the matches of `--only-changed` that no attempt has changed.
     pub(in crate::runtime) unchanged: Option<BTreeSet<Vec<u8>>>,
+    /// The restored save, without the one before it. It is empty after a fresh start.
+    pub(super) restored: Folder,
+    /// True if that save was not asked for, so that the one before it may be the better.
+    pub(in crate::runtime) is_unasked: bool,
+    /// True to restore the one before it.
+    pub(in crate::runtime) skips_last_save: bool,
     /// The reason why the task starts fresh although it has a checkpoint.
     pub(in crate::runtime) note: Option<String>,
 }
@@ -70,7 +76,17 @@ impl Resumed {
             ..CheckpointSave::default()
         };
         let inputs_time = time_ago(Duration::ZERO);
-        Ok(Resumed { record, inherited, surroundings, inputs_time, unchanged: None, note: None })
+        Ok(Resumed {
+            record,
+            inherited,
+            surroundings,
+            inputs_time,
+            unchanged: None,
+            restored: Folder::default(),
+            is_unasked: false,
+            skips_last_save: false,
+            note: None,
+        })
     }
 
     /// Returns the time for the task's own inputs, which get their places before the checkpoint is restored.
@@ -157,6 +173,9 @@ impl Resumed {
                 break "storage has lost its checkpoint; see `remuda check`";
             }
             match self.fetch(client, tree, to).map_err(|error| fetch_error(&error)) {
+                Ok(None) if self.skips_last_save => {
+                    break "it failed after going on from its only save";
+                }
                 Ok(None) => break "a job that it reads has other results than at its checkpoint",
                 // Another attempt may have replaced it meanwhile.
                 Err(InputError::Job(..)) => lost = Some(tree),
@@ -167,14 +186,24 @@ impl Resumed {
         Ok(None)
     }
 
-    /// Returns `None` if the checkpoint was made from other inputs.
+    /// Returns `None` if the checkpoint was made from other inputs, or the only save is skipped.
     fn fetch(
         &mut self,
         client: &Client,
         tree: FileId,
         to: Option<&Path>,
     ) -> Result<Option<Facts>, ClientError> {
-        let root = client.read_tree(tree)?;
+        let mut entries = client.read_tree(tree)?.entries().to_vec();
+        let before = entries.extract_if(.., |entry| entry.name == BEFORE.as_bytes()).next();
+        let is_unasked = before.is_some() && !self.skips_last_save;
+        let root = match before.filter(|_| self.skips_last_save).map(|entry| entry.node) {
+            Some(Node::Tree { tree, .. }) => client.read_tree(tree)?,
+            Some(Node::Folder(folder)) => folder,
+            _ => Folder::new(entries)?,
+        };
+        if root.entries().is_empty() {
+            return Ok(None);
+        }
         let Some(Entry { node: Node::File { file, .. }, modified, .. }) =
             root.entry(FACTS.as_bytes())
         else {
@@ -189,6 +218,13 @@ impl Resumed {
         if let Some(to) = to {
             let moved = |target: &[u8]| facts.surroundings.moved(target, &self.surroundings);
             client.get_folder(&with_links(client, &root, &moved, 0)?, to, &mut |_| {})?;
+        }
+        self.restored = root;
+        self.is_unasked = is_unasked;
+        if self.skips_last_save {
+            let note = "the task failed after going on from its last save, which may have caught it in \
+                        the middle of a write, so it went on from the save before";
+            self.note = Some(note.to_owned());
         }
         Ok(Some(facts))
     }

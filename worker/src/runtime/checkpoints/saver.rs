@@ -1,29 +1,29 @@
-//! Answers a task's requests for checkpoints on a thread, while its slot goes on enforcing limits.
+//! The slot's side of a task's checkpoints. `server.rs` makes the saves on a thread, while the slot goes on
+//! enforcing limits.
 //!
 //! The slot must approve each stored tree before it is recorded. A task that has lost a process to a limit,
 //! or could not read an input, may have written wrong files, and no later attempt must build on those.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
-use std::io::{self, Read, Write};
+use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::net::UnixListener;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 
-use client::Client;
 use node::clock::Clock;
 use proto::description::DEFAULT_GRACE;
-use proto::messages::checkpoint::CheckpointSave;
-use proto::time::Instant;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use proto::time::{Duration, Instant};
+use rustix::process::Pid;
 
 use super::pace::Pace;
 use super::restore::Resumed;
-use super::snapshot::{OUTAGE, StoredTree, TaskFiles, unstored};
-use crate::checkpoint::{NOT_DUE, SAVED, When, by_short_path};
+use super::server::{News, POLL_INTERVAL, Server, TaskState};
+use super::snapshot::{OUTAGE, TaskFiles};
+use crate::checkpoint::by_short_path;
 use crate::runtime::cancel::Cancel;
 use crate::runtime::context::RuntimeContext;
 use crate::runtime::copy::give;
@@ -31,45 +31,43 @@ use crate::runtime::folder::TaskFolder;
 use crate::runtime::stamp::Stamp;
 use crate::runtime::task::Task;
 
-/// The time for a task to send its request after it has connected.
-const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+const NEVER_ASKED: &str = "the task has no checkpoint, because it never called `remuda checkpoint`; \
+                           for a program that writes its own restart files, add --autosave";
 
-/// The interval at which a slot that waits for a save looks for its own end.
-const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
-
-/// What the thread tells the slot.
-enum News {
-    /// A tree is stored, and waits for approval.
-    Stored(Sender<bool>),
-    Failed(io::Error),
-}
-
-/// The saves of one attempt that have failed.
+/// What has become of the saves of one attempt.
 #[derive(Default)]
-pub(in crate::runtime) struct SaveFailures {
-    count: u64,
+pub(in crate::runtime) struct SaveReport {
+    failed_count: u64,
     last_reason: String,
     /// True if the attempt's last save failed because storage or the masters were away.
     pub(in crate::runtime) last_met_outage: bool,
+    /// True if the attempt has stored a save.
+    pub(in crate::runtime) has_saved: bool,
+    /// True if the task has let two intervals pass without any request.
+    never_asked: bool,
 }
 
-impl SaveFailures {
+impl SaveReport {
     pub(in crate::runtime) fn notice(&self) -> Option<String> {
-        let SaveFailures { count, last_reason, .. } = self;
-        (*count > 0)
-            .then(|| format!("{count} of the task's checkpoints could not be saved: {last_reason}"))
+        let SaveReport { failed_count, last_reason, .. } = self;
+        if *failed_count == 0 {
+            return self.never_asked.then(|| NEVER_ASKED.to_owned());
+        }
+        Some(format!("{failed_count} of the task's checkpoints could not be saved: {last_reason}"))
     }
 }
 
-/// The slot's side. Once it is dropped, no further checkpoint is recorded.
+/// Once it is dropped, no further checkpoint is recorded.
 pub(in crate::runtime) struct Saver {
     clock: Clock,
     listener: UnixListener,
     news: Receiver<News>,
-    is_ending: Arc<AtomicBool>,
+    task: Arc<TaskState>,
     /// The time at which the task must get SIGTERM, if that is before its worker's stop.
     warn_at: Option<Instant>,
-    failures: SaveFailures,
+    /// The time by which the task should have asked for a save, if it must ask.
+    request_due: Option<Instant>,
+    report: SaveReport,
 }
 
 impl Saver {
@@ -78,39 +76,43 @@ impl Saver {
         context: &RuntimeContext,
         task: &Task<'_>,
         folder: &TaskFolder,
-        Resumed { record, surroundings, inputs_time, .. }: Resumed,
+        resumed: Resumed,
         old: BTreeMap<Vec<u8>, Stamp>,
         wake: &OwnedFd,
+        cancel: &Cancel,
     ) -> io::Result<Saver> {
         let socket = folder.checkpoint_socket();
         let clock = context.clock;
         let options = &task.spec.options;
+        let interval = options.checkpoint.unwrap_or_default();
         let listener = by_short_path(&socket, |path| UnixListener::bind(path))?;
         fs::set_permissions(&socket, Permissions::from_mode(0o600))?;
         give(&socket, folder.user())?;
         let end =
             context.leaves_at.map(|at| Instant(at.0.saturating_sub(options.warning_time().0)));
         let (sender, news) = channel();
-        let is_ending = Arc::<AtomicBool>::default();
-        let user = folder.user();
-        let secrets = folder.secrets.clone();
-        let limit = task.spec.description.time_limit.map(|limit| clock.now() + limit);
-        let first_end = end.into_iter().chain(limit).min();
+        let state = Arc::<TaskState>::default();
+        let must_ask =
+            !options.autosaves && interval > Duration::ZERO && resumed.unchanged.is_none();
         let server = Server {
             clock,
             client: context.client.with_replicas(task.spec.description.output_replicas()),
             files: TaskFiles {
                 folder: folder.path().to_owned(),
-                user,
-                secrets,
-                surroundings,
-                inputs_time,
+                user: folder.user(),
+                secrets: folder.secrets.clone(),
+                surroundings: resumed.surroundings,
+                inputs_time: resumed.inputs_time,
                 old,
             },
-            record,
+            record: resumed.record,
+            last_save: resumed.restored,
+            autosaves: options.autosaves,
             started: clock.now(),
-            pace: Pace::new(clock.now(), options.checkpoint.unwrap_or_default(), first_end),
-            is_ending: is_ending.clone(),
+            worker_end: end,
+            cancel: cancel.clone(),
+            pace: Pace::new(clock.now(), interval, end),
+            task: state.clone(),
             news: sender,
             wake_slot: wake.try_clone()?,
         };
@@ -118,13 +120,30 @@ impl Saver {
         std::thread::Builder::new()
             .name("checkpoints".to_owned())
             .spawn(move || server.run(&accepting))?;
-        let warn_at = end.filter(|_| end != context.leaves_at);
-        Ok(Saver { clock, listener, news, is_ending, warn_at, failures: Default::default() })
+        Ok(Saver {
+            clock,
+            listener,
+            news,
+            task: state,
+            warn_at: end.filter(|_| end != context.leaves_at),
+            request_due: must_ask.then(|| clock.now() + interval.times(2)),
+            report: SaveReport::default(),
+        })
+    }
+
+    /// Names the helper below which the task runs. Pass `None` before that helper can get another task.
+    pub(in crate::runtime) fn watch(&self, helper: Option<Pid>) {
+        *self.task.helper.lock() = helper;
     }
 
     /// Makes all further requests due. Call it before the task gets SIGTERM.
     pub(in crate::runtime) fn expect_end(&self) {
-        self.is_ending.store(true, Ordering::SeqCst);
+        self.task.is_ending.store(true, Ordering::SeqCst);
+    }
+
+    /// Makes [`Saver::finish`] save the files that the task has left.
+    pub(in crate::runtime) fn save_at_end(&self) {
+        self.task.has_stopped.store(true, Ordering::SeqCst);
     }
 
     /// Approves a stored tree if the attempt `is_sound`, and stops the task if its time is up. Call it
@@ -142,35 +161,40 @@ impl Saver {
         }
     }
 
-    /// Waits a while for a save that the task's end has overtaken.
+    /// Waits a while for a save that the task's end has overtaken, and all the time for one at its end.
     pub(in crate::runtime) fn finish(
         mut self,
         cancel: &Cancel,
         mut is_sound: impl FnMut() -> bool,
-    ) -> SaveFailures {
+    ) -> SaveReport {
         self.close();
-        let until = self.clock.now() + DEFAULT_GRACE;
+        let ended = self.clock.now();
+        let saves_at_end = self.task.has_stopped.load(Ordering::SeqCst);
         let cancel = cancel.only_killing();
-        while self.clock.now() < until && !cancel.is_cancelled() {
+        while (saves_at_end || self.clock.now() < ended + DEFAULT_GRACE) && !cancel.is_cancelled() {
             match self.news.recv_timeout(POLL_INTERVAL) {
                 Ok(news) => self.take(news, &mut is_sound),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
         }
-        std::mem::take(&mut self.failures)
+        self.report.never_asked = self.request_due.is_some_and(|due| due <= ended)
+            && !self.task.has_asked.load(Ordering::SeqCst);
+        std::mem::take(&mut self.report)
     }
 
     fn take(&mut self, news: News, is_sound: &mut dyn FnMut() -> bool) {
         match news {
             News::Stored(approval) => {
-                self.failures.last_met_outage = false;
+                self.report.last_met_outage = false;
+                self.report.has_saved = true;
                 _ = approval.send(is_sound());
             }
-            News::Failed(error) => {
-                self.failures.count += 1;
-                self.failures.last_reason = error.to_string();
-                self.failures.last_met_outage = error.kind() == OUTAGE;
+            News::Failed { error, was_asked } => {
+                self.report.failed_count += 1;
+                self.report.last_reason = error.to_string();
+                // A task that has not asked cannot have failed for that reason.
+                self.report.last_met_outage = was_asked && error.kind() == OUTAGE;
             }
         }
     }
@@ -184,90 +208,5 @@ impl Saver {
 impl Drop for Saver {
     fn drop(&mut self) {
         self.close();
-    }
-}
-
-/// The thread's side.
-struct Server {
-    clock: Clock,
-    client: Client,
-    files: TaskFiles,
-    /// All that the saves of this attempt share, with the work that it has inherited.
-    record: CheckpointSave,
-    started: Instant,
-    pace: Pace,
-    is_ending: Arc<AtomicBool>,
-    news: Sender<News>,
-    wake_slot: OwnedFd,
-}
-
-impl Server {
-    fn run(mut self, listener: &UnixListener) {
-        loop {
-            match listener.accept() {
-                // A task that has gone needs no answer.
-                Ok((task, _)) => _ = self.answer(task),
-                Err(error) if error.kind() == io::ErrorKind::InvalidInput => return,
-                // The worker is short of descriptors or memory.
-                Err(_) => std::thread::sleep(POLL_INTERVAL),
-            }
-        }
-    }
-
-    fn answer(&mut self, mut task: UnixStream) -> io::Result<()> {
-        let mut when = [0];
-        task.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-        task.read_exact(&mut when)?;
-        let is_urgent = when == [When::Now as u8] || self.is_ending.load(Ordering::SeqCst);
-        if !self.pace.is_due(self.clock.now()) && !is_urgent {
-            return task.write_all(NOT_DUE.as_bytes());
-        }
-        match self.save(&task) {
-            Ok(()) => {
-                self.pace.saved(self.clock.now());
-                task.write_all(SAVED.as_bytes())
-            }
-            Err(error) => {
-                let reason = error.to_string();
-                self.tell(News::Failed(error));
-                task.write_all(reason.as_bytes())
-            }
-        }
-    }
-
-    fn save(&self, task: &UnixStream) -> io::Result<()> {
-        let work_us = self.record.work_us.saturating_add(self.clock.now().since(self.started).0);
-        let snapshot = self.files.snapshot()?;
-        // Without flags, the poll reports only that the task has hung up. It may then be writing again.
-        if poll(&mut [PollFd::new(task, PollFlags::empty())], Some(&Timespec::default()))? > 0 {
-            return Err(io::Error::other("the task did not wait for the save"));
-        }
-        let client = self.client.protecting();
-        let stored_round = client.ring().map_err(|error| unstored(&error))?.sweep_round;
-        let StoredTree { tree, tree_length, size_bytes } = snapshot.store(&client)?;
-        let (approval, answer) = channel();
-        self.tell(News::Stored(approval));
-        if answer.recv() != Ok(true) {
-            return Err(io::Error::other(
-                "the task has reached a limit, met a full disk, or could not read an input",
-            ));
-        }
-        let tree_uuid = tree.to_wire();
-        let record = CheckpointSave {
-            tree_uuid,
-            tree_length,
-            size_bytes,
-            work_us,
-            stored_round: client.renewed(stored_round),
-            ..self.record
-        };
-        self.client.ask(&record, &[]).map(drop).map_err(|error| unstored(&error))
-    }
-
-    /// Sends news to the slot, unless that has left the task.
-    fn tell(&self, news: News) {
-        if self.news.send(news).is_ok() {
-            _ = rustix::io::write(&self.wake_slot, &1u64.to_ne_bytes());
-        }
     }
 }

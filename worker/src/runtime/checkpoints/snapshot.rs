@@ -19,7 +19,7 @@ use proto::limits::TREE_DEPTH;
 use proto::tree::{Entry, Folder, ModificationTime, Node};
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
 
-use super::layout::{FACTS, FOLDERS, Facts, Surroundings, saved_target};
+use super::layout::{BEFORE, FACTS, FOLDERS, Facts, Surroundings, saved_target};
 use crate::inputs::is_outage;
 use crate::runtime::folder::WORK;
 use crate::runtime::inside::{open_inside, open_root};
@@ -58,6 +58,8 @@ pub(super) struct StoredTree {
     pub(super) tree: FileId,
     pub(super) tree_length: u64,
     pub(super) size_bytes: u64,
+    /// The tree without the save before it.
+    pub(super) own: Folder,
 }
 
 /// An entry of a folder, as a walk has found it.
@@ -170,8 +172,9 @@ fn changed(path: &[u8]) -> io::Error {
 }
 
 impl Snapshot<'_> {
-    /// Stores the files, unless they differ from the snapshot by the time that they are durable.
-    pub(super) fn store(self, client: &Client) -> io::Result<StoredTree> {
+    /// Stores the files, unless they differ from the snapshot by the time that they are durable. `before` is
+    /// the stored save that stays with this one.
+    pub(super) fn store(self, client: &Client, before: Option<Folder>) -> io::Result<StoredTree> {
         let upload = Upload {
             client,
             files: self.files,
@@ -180,7 +183,7 @@ impl Snapshot<'_> {
             hard_links: Vec::new(),
             size_bytes: 0,
         };
-        let stored = upload.store_tree(self.streams);
+        let stored = upload.store_tree(self.streams, before);
         // A change also explains a failure.
         let before = &self.stamps;
         let after = self.files.stamps()?;
@@ -209,7 +212,7 @@ struct Put {
 }
 
 impl Upload<'_> {
-    fn store_tree(mut self, streams: [File; 2]) -> io::Result<StoredTree> {
+    fn store_tree(mut self, streams: [File; 2], before: Option<Folder>) -> io::Result<StoredTree> {
         let files = self.files;
         let unchanged = files.old.iter().filter(|(name, old)| files.is_unchanged(name, **old));
         let unchanged = unchanged.map(|(name, _)| name.clone()).collect();
@@ -228,6 +231,13 @@ impl Upload<'_> {
             self.store_bytes(postcard::to_stdvec(&facts).map_err(io::Error::other)?)?;
         let facts = own(FACTS.as_bytes(), Node::File { file, length });
         entries.push(Entry { modified: Some(files.inputs_time), ..facts });
+        let own = Folder::new(entries.clone()).map_err(io::Error::other)?;
+        entries.extend(before.map(|before| Entry {
+            name: BEFORE.into(),
+            mode: 0o755,
+            modified: None,
+            node: Node::Folder(before),
+        }));
         let encoded =
             Folder::new(entries).and_then(|folder| folder.encode()).map_err(io::Error::other)?;
         for folder in encoded.folders {
@@ -235,7 +245,7 @@ impl Upload<'_> {
         }
         let (tree, tree_length) = self.store_bytes(encoded.root.bytes)?;
         self.wait(0)?;
-        Ok(StoredTree { tree, tree_length, size_bytes: self.size_bytes })
+        Ok(StoredTree { tree, tree_length, size_bytes: self.size_bytes, own })
     }
 
     fn store_entry(&mut self, found: &Found<'_>) -> io::Result<Option<Node>> {

@@ -291,6 +291,11 @@ pub enum Command {
     Damaged,
     /// Starts a check of the stored data, without a new round of garbage collection. Format 4.
     Check,
+    /// Gives up the names and jobs that were removed up to a log time. With 2^64 - 1, storage is short, and
+    /// garbage collection begins at once. Format 5.
+    EmptyTrash {
+        until_us: u64,
+    },
 }
 
 /// A segment that a worker reports after the outcomes of its tasks.

@@ -14,17 +14,19 @@ use proto::messages::node::NodeDrain;
 use proto::messages::owner::{JobRank, OwnerBytes, OwnerSet};
 use proto::messages::part::{JobLabel, JobReuse, JobTrouble, RetryTasks, ReuseSubmit, TaskCancel};
 use proto::messages::recovery::{BackupHold, MemberRemove};
+use proto::messages::running::JobLimit;
 use proto::messages::secret::SecretSet;
+use proto::messages::space::{OwnerTransfer, TrashRestore};
 use proto::record::{Message, Record, RecordError};
 use proto::status::{KeyRole, Role};
 
 use super::entry::Entry;
 use super::output::Output;
-use crate::logic::replicated::cluster::{Change, Cluster};
+use crate::logic::replicated::cluster::{Change, Cluster, undo};
 use crate::logic::replicated::coordination::locks::Claim;
 use crate::logic::replicated::{
     data::loss_changes, machines::arrivals, people::access_changes, people::secret_changes,
-    people::tokens, work::part_changes,
+    people::tokens, people::transfer, work::part_changes,
 };
 
 /// Decodes a request. Returns the data format that introduced it, and its change.
@@ -61,6 +63,9 @@ pub(crate) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
         JobTrouble::TYPE => (4, part_changes::trouble(record)?),
         CheckpointSave::TYPE => (4, part_changes::checkpoint(record)?),
         ReuseSubmit::TYPE => (4, part_changes::submit(record)?),
+        JobLimit::TYPE => (5, part_changes::limit(record)?),
+        TrashRestore::TYPE => (5, undo::restore(record)?),
+        OwnerTransfer::TYPE => (5, transfer::owner_transfer(record)?),
         message_type => return Err(RecordError::UnknownType { message_type }),
     })
 }

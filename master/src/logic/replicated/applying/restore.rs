@@ -32,6 +32,8 @@ impl Cluster {
         master: Option<(PublicKey, NodeId)>,
     ) -> LogIndex {
         self.backups.restored = index;
+        // No backup has its data.
+        self.trash = Default::default();
         let leap = age_s + MARGIN_S;
         let index = LogIndex(index.0 + leap * ENTRIES_PER_SECOND);
         self.backups.revived = index;

@@ -94,6 +94,7 @@ impl StateMachine for Cluster {
         write_piece(&snapshot.cancellations, &mut bytes, &mut end);
         write_piece(&snapshot.checkpoints, &mut bytes, &mut end);
         write_piece(&with_files(&snapshot.attempt_logs), &mut bytes, &mut end);
+        write_piece(&snapshot.trash, &mut bytes, &mut end);
         bytes.truncate(end);
         bytes
     }
@@ -132,6 +133,7 @@ impl StateMachine for Cluster {
                 log.keeps_files = true;
             }
         }
+        cluster.trash = read_piece(&mut bytes)?;
         if cluster.format > FORMAT || !bytes.is_empty() {
             return Err(RestoreError(format!(
                 "the data has format {}, and this program reads format {FORMAT}: install the \

@@ -205,7 +205,7 @@ impl Cluster {
         assert_eq!(pairs, self.dependencies.by_original.len(), "the index of dependents");
     }
 
-    fn add_retry(&mut self, id: JobId, options: &Options) {
+    pub(super) fn add_retry(&mut self, id: JobId, options: &Options) {
         let original = self.jobs.get(&id).map_or(id, |job| job.original(id));
         if original != id {
             self.retries.insert((original, id), options.made_from.unwrap_or(original));

@@ -31,12 +31,18 @@ impl Cluster {
             Some((known.node, known.address.clone()))
         });
         let is_open = self.collections.lacks_live_set() && !self.is_deletion_paused();
+        let mut keepers = Vec::from_iter(names.chain(jobs));
+        if !self.trash.entries.is_empty() {
+            // Only garbage collection walks what is replaced, whoever has it.
+            keepers.resize_with(keepers.len().max(1), Keeper::default);
+            keepers[0].replaced.extend(self.trash.files());
+        }
         Keepers {
             index: self.applied,
             open_round: is_open.then(|| self.collections.round()),
             storage: storage.collect(),
             given_up: self.losses.given_up.clone(),
-            keepers: names.chain(jobs).collect(),
+            keepers,
         }
     }
 
@@ -67,7 +73,7 @@ impl Cluster {
 }
 
 /// Returns the files that a `job_submit` record refers to. The masters have checked the record.
-fn files_of(record: &[u8]) -> Vec<NamedFile> {
+pub(crate) fn files_of(record: &[u8]) -> Vec<NamedFile> {
     let opened = Record::first(record).and_then(|it| it.open::<JobSubmit, 3>());
     let Ok((_, [_, listed, description])) = opened else { return Vec::new() };
     let mut files = JobDescription::decode(description).map(|it| it.files()).unwrap_or_default();

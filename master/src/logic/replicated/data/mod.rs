@@ -8,3 +8,4 @@ pub mod losses;
 pub mod merges;
 pub mod ring;
 pub mod segments;
+pub mod trash;

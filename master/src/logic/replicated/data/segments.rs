@@ -172,6 +172,14 @@ impl SegmentList {
         }
     }
 
+    /// Ends all merges without a result.
+    pub(crate) fn release_all(&mut self) {
+        for segment in self.segments.iter_mut().filter(|segment| segment.merge != 0) {
+            segment.merge = 0;
+            *self.free.entry(segment.level).or_default() += 1;
+        }
+    }
+
     fn take_free(&mut self, level: u8, count: u64) {
         let left = self.free_count(level).saturating_sub(count);
         if left == 0 {

@@ -6,3 +6,4 @@ pub(crate) mod owners;
 pub(crate) mod secret_changes;
 pub(crate) mod secrets;
 pub(crate) mod tokens;
+pub(crate) mod transfer;

@@ -72,7 +72,7 @@ impl Cluster {
         })
     }
 
-    fn authorize_write(&self, actor: &Actor, write: &Write) -> Result<(), Output> {
+    pub(crate) fn authorize_write(&self, actor: &Actor, write: &Write) -> Result<(), Output> {
         let Some(name) = write.key.strip_prefix(name::PREFIX) else {
             let is_refused = write.key.starts_with(SETTINGS) && !actor.is_admin();
             return if is_refused {

@@ -1,12 +1,14 @@
-//! Changes a job after its submission: hold, release, priority and forget.
+//! Changes a job after its submission: hold, release, priority, time limit and forget.
 //!
 //! Part of `apply`. The balancers learn of a change through their feed. See `cluster.rs` for
 //! cancelling, which ends a job like an outcome does.
 
 use std::sync::Arc;
 
+use proto::description::with_time_limit;
 use proto::ids::{JobId, LogIndex};
 use proto::status::ErrorCode;
+use proto::time::Duration;
 
 use super::job_status::job_status;
 use super::retention::ENTRY_JOBS;
@@ -67,6 +69,7 @@ impl Cluster {
                     return Output::refused(ErrorCode::Invalid, text);
                 }
                 let record = job_status(self, id, job, 0, log_time_us);
+                self.discard_job(id, index, log_time_us);
                 self.forget(id, log_time_us);
                 return Output::Reply { record };
             }
@@ -106,6 +109,30 @@ impl Cluster {
             }
         }
         Output::Changed { job: id }
+    }
+
+    /// Replaces the time limit in the description of a listed job, so that retries get it too.
+    pub(crate) fn set_time_limit(
+        &mut self,
+        id: JobId,
+        limit: Duration,
+        index: LogIndex,
+    ) -> Result<(), Output> {
+        let invalid = |text: String| Output::refused(ErrorCode::Invalid, text);
+        let job = &mut self.jobs[&id];
+        if job.state.is_final() {
+            let state = job.state;
+            return Err(invalid(format!("job {id} is {state}: use `remuda retry --time-limit`")));
+        }
+        let changed = with_time_limit(&job.record, limit).filter(|_| limit > Duration::ZERO);
+        let (record, _) =
+            changed.ok_or_else(|| invalid(format!("job {id} cannot have this time limit")))?;
+        let job = Arc::make_mut(job);
+        job.record = record.into();
+        self.changed.remove(&(std::mem::replace(&mut job.changed, index), id));
+        self.changed.insert((index, id), ());
+        self.feed_index = index;
+        Ok(())
     }
 
     /// Returns true if the job is no longer listed but its UUID is remembered.

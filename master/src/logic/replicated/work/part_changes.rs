@@ -11,8 +11,10 @@ use proto::messages::checkpoint::CheckpointSave;
 use proto::messages::part::{
     JobLabel, JobReuse, JobTrouble, RetryTasks, ReuseSubmit, ReusedRun, TaskCancel, TaskRange,
 };
+use proto::messages::running::JobLimit;
 use proto::record::{Record, RecordError};
 use proto::status::ErrorCode;
+use proto::time::Duration;
 use proto::wire::{WireUuid, items_of};
 
 use super::jobs::Added;
@@ -90,6 +92,14 @@ pub(crate) fn cancel(record: &Record<'_>) -> Result<Change, RecordError> {
     let runs = runs(record, ranges)?;
     Ok(of_own_job(cancel.job_uuid, move |cluster, id, entry| {
         cluster.cancel_tasks(id, &runs, entry)
+    }))
+}
+
+pub(crate) fn limit(record: &Record<'_>) -> Result<Change, RecordError> {
+    let JobLimit { job_uuid, time_limit_us, .. } = record.read()?;
+    Ok(of_job(job_uuid, move |cluster, id, entry| {
+        entry.actor.iter().try_for_each(|actor| cluster.authorize_job(actor, id))?;
+        cluster.set_time_limit(id, Duration(time_limit_us), entry.index)
     }))
 }
 

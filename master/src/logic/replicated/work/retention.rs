@@ -54,6 +54,14 @@ impl Retention {
         self.finished.remove(&(finished_us, job));
     }
 
+    /// Lists a forgotten job again.
+    pub fn relist(&mut self, job: JobId, finished_us: u64) {
+        if let Some(forgotten_us) = self.forgotten.remove(&job) {
+            self.by_age.remove(&(forgotten_us, job));
+        }
+        self.finish(job, finished_us);
+    }
+
     /// Remembers the UUID of a job that is no longer listed.
     pub fn remember(&mut self, job: JobId, log_time_us: u64) {
         self.forgotten.insert(job, log_time_us);

@@ -1,0 +1,115 @@
+//! Gives a task with `--autosave` the same paths in each attempt. Programs such as GROMACS keep them in
+//! their restart files.
+//!
+//! The task's root gets a second path for each of its folders. The worker goes on using the first.
+
+use std::cmp::Reverse;
+use std::ffi::OsStr;
+use std::fs;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use proto::limits::TREE_DEPTH;
+
+use super::copy::give;
+use super::folder::TaskFolder;
+use super::per_task_inputs::PerTaskInputs;
+use crate::inputs::JobInputs;
+use crate::spawn::{Command, Spawner, has_mount_namespaces};
+
+const ROOT: &str = "/remuda";
+
+pub(super) const UNSTABLE: &str = "this worker has no mount namespaces, so the task's folder has \
+    another path in each attempt: give the program relative paths";
+
+/// Pairs of a path of the worker and its stable path, in the same order for each attempt.
+#[derive(Debug)]
+pub(super) struct StablePaths(Vec<(PathBuf, PathBuf)>);
+
+impl StablePaths {
+    /// Returns `None` if this worker cannot provide them. `inputs` is the task's `$REMUDA_INPUTS`.
+    pub(super) fn of(
+        folder: &TaskFolder,
+        inputs: &Path,
+        view: Option<&JobInputs>,
+        own: &PerTaskInputs,
+    ) -> Option<StablePaths> {
+        let pair = |real: &Path, name: &str| (real.to_owned(), Path::new(ROOT).join(name));
+        let mut pairs = vec![pair(folder.path(), "task"), pair(folder.short_temporary(), "tmp")];
+        // Those of a flow's task lie in its working folder.
+        pairs.extend((!inputs.starts_with(folder.scratch())).then(|| pair(inputs, "inputs")));
+        pairs.extend(view.filter(|it| !it.results.is_empty()).map(|it| pair(&it.parts, "parts")));
+        for (number, input) in own.0.iter().enumerate() {
+            let (real, stable) = pair(&input.placeholder_path, &format!("input-{number}"));
+            // Programs look at the extension.
+            let stable = stable.join(real.file_name().unwrap_or_default());
+            pairs.push((real, stable));
+        }
+        has_mount_namespaces().then_some(StablePaths(pairs))
+    }
+
+    pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.0.iter().map(|(_, stable)| stable.as_path())
+    }
+
+    /// Puts the stable paths into a command, and returns the spawner that provides them.
+    pub(super) fn enclose(&self, command: &mut Command, spawner: &Spawner) -> Spawner {
+        let mut pairs = self.0.clone();
+        pairs.retain(|(real, _)| real.exists());
+        // Some lie inside others.
+        pairs.sort_by_key(|(real, _)| Reverse(real.as_os_str().len()));
+        let values = command.environment.iter_mut();
+        // After a crash of the worker, this variable shows whose a process is.
+        let values = values.filter(|(name, _)| name != crate::checkpoint::VARIABLE.as_bytes());
+        let texts = values.map(|(_, value)| value).chain(&mut command.arguments);
+        for text in texts.chain([&mut command.folder, &mut command.program, &mut command.name]) {
+            *text = replaced(text, &pairs);
+        }
+        spawner.with_bound(pairs)
+    }
+
+    /// Points the links that a task has left at the worker's paths, for the collection of its outputs.
+    pub(super) fn correct_links(&self, folder: &TaskFolder) -> io::Result<()> {
+        let mut open = vec![(folder.scratch(), 0), (folder.work(), 0)];
+        while let Some((path, depth)) = open.pop() {
+            let Ok(state) = path.symlink_metadata() else { continue };
+            if state.is_dir() && depth < TREE_DEPTH {
+                let entries = fs::read_dir(&path).into_iter().flatten().flatten();
+                open.extend(entries.map(|entry| (entry.path(), depth + 1)));
+            } else if state.is_symlink()
+                && let Some(target) = self.real(&fs::read_link(&path)?)
+            {
+                fs::remove_file(&path)?;
+                symlink(target, &path)?;
+                give(&path, folder.user())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn real(&self, path: &Path) -> Option<PathBuf> {
+        self.0.iter().find_map(|(real, stable)| {
+            Some(real.components().chain(path.strip_prefix(stable).ok()?.components()).collect())
+        })
+    }
+}
+
+/// Returns a text in which each first path of the pairs has become the second.
+fn replaced(mut text: &[u8], pairs: &[(PathBuf, PathBuf)]) -> Vec<u8> {
+    let mut new = Vec::with_capacity(text.len());
+    while let Some((first, others)) = text.split_first() {
+        let found = pairs.iter().find_map(|(real, stable)| {
+            let rest = text.strip_prefix(real.as_os_str().as_bytes())?;
+            // Otherwise it is only the beginning of another name.
+            (!rest.first().is_some_and(u8::is_ascii_alphanumeric))
+                .then_some((stable.as_os_str(), rest))
+        });
+        let (piece, rest) =
+            found.unwrap_or((OsStr::from_bytes(std::slice::from_ref(first)), others));
+        new.extend(piece.as_bytes());
+        text = rest;
+    }
+    new
+}
