@@ -115,8 +115,9 @@ impl Server {
         };
         if let Some(key) = key {
             let query = RightQuery { job_uuid, public_key: key.0, ..RightQuery::default() };
-            // A client takes `NotAllowed` for the end of its session.
-            let refused = |error: ClientError| (ErrorCode::Invalid, node::log::chain(&error));
+            let refused = |error: ClientError| {
+                (error.code().unwrap_or(ErrorCode::Unavailable), node::log::chain(&error))
+            };
             self.client.ask(&query, &[]).map_err(refused)?;
         }
         let job = JobId::from(job_uuid);

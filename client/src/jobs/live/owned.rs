@@ -72,12 +72,16 @@ impl Workers<'_> {
         request: Vec<u8>,
         read: impl Fn(&Record<'_>) -> Result<T, String>,
     ) -> Result<T, String> {
-        let reply = self.direct.ask(vec![(address, request)], &mut |_, reply| match reply {
-            NodeReply::Record(record) => ReadProgress::Enough(read(record)),
-            NodeReply::Refused(reason) => ReadProgress::Enough(Err(reason.to_owned())),
-            NodeReply::Silence => ReadProgress::All,
+        let mut outcome = Err(format!("the worker at {address} does not answer"));
+        self.direct.ask(vec![(address, request)], &mut |_, reply| {
+            match reply {
+                NodeReply::Record(record) => outcome = read(record),
+                NodeReply::Refused(reason) => outcome = Err(reason.to_owned()),
+                NodeReply::Silence => {}
+            }
+            ReadProgress::<()>::All
         });
-        reply.unwrap_or_else(|| Err(format!("the worker at {address} does not answer")))
+        outcome
     }
 }
 
