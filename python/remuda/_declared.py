@@ -79,7 +79,8 @@ class ProgramArguments(TypedDict, total=False):
     writable_inputs: bool
     # Keep each task's working folder on its worker
     keep_scratch: bool
-    # With checkpoints, save unasked: at the interval while the task is frozen, and after it has stopped at SIGTERM. For programs that write their own restart files
+    # Save checkpoints unasked, at the interval and after a stop
+    # for programs that write their own restart files
     autosave: bool
     # A register that tasks use
     # they prefer a machine with a copy of it

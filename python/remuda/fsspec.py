@@ -122,8 +122,13 @@ class RemudaFileSystem(AbstractFileSystem):
                 raise _error(errno.ENOENT, path) from None
         _observe(_reads.STATUS, path, own.uuid)
         details = [
-            {"name": f"{path}/{entry}".strip("/"), "type": kind, "size": size, "uuid": file}
-            for entry, kind, size, file in (own, *entries)
+            {
+                "name": f"{path}/{it.name}".strip("/"),
+                "type": it.kind,
+                "size": it.length,
+                "uuid": it.uuid,
+            }
+            for it in (own, *entries)
         ]
         return details[0], details[1:]
 

@@ -120,8 +120,8 @@ declare! {
         writable_inputs: Kind::Switch => job.writable_inputs, writable_inputs(bool);
         /// Keep each task's working folder on its worker
         keep_scratch: Kind::Switch => job.keep_scratch, keep_scratch(bool);
-        /// With checkpoints, save unasked: at the interval while the task is frozen, and after it has
-        /// stopped at SIGTERM. For programs that write their own restart files
+        /// Save checkpoints unasked, at the interval and after a stop; for programs that write their own
+        /// restart files
         autosave: Kind::Switch => options.autosaves, autosave(bool);
         /// A register that tasks use; they prefer a machine with a copy of it
         registers: Kind::Registers => job.registers, near_register;

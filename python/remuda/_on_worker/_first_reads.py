@@ -28,7 +28,9 @@ def _is_named(read: Read, item: bytes) -> bool:
     texts: list[str | bytes] = []
     with contextlib.suppress(ValueError):
         while True:
-            texts += [it for _, it, _ in pickletools.genops(pickles) if isinstance(it, (str, bytes))]
+            texts += [
+                it for _, it, _ in pickletools.genops(pickles) if isinstance(it, (str, bytes))
+            ]
     return any(os.path.basename(os.fsdecode(text).rstrip("/")) == name for text in texts)
 
 
