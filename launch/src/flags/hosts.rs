@@ -29,6 +29,10 @@ pub struct Up {
     /// Folder on a local disk of new hosts [default: ~/.local/state/remuda; /var/lib/remuda for root]
     #[arg(long, value_name = "DIR")]
     pub data: Option<String>,
+    /// Folder on a further disk of the named hosts, or of all; it gets a storage node and a port of its
+    /// own. Repeat it for more
+    #[arg(long, value_name = "DIR")]
+    pub disk: Vec<String>,
     /// The first of four ports on new hosts [default: 7101]
     #[arg(long, value_name = "PORT", value_parser = number(1024u16..=65_532, "default: 7101"))]
     pub port: Option<u16>,

@@ -16,8 +16,9 @@ use proto::status::Role;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
+use super::host_node::{DISKS, HostNode, TIERS};
 use super::record::{Files, Host, Record};
-use super::requests::{Place, TIERS};
+use super::requests::Place;
 use super::settling::{Admin, is_at};
 use super::ssh::{Ssh, for_all};
 
@@ -102,7 +103,14 @@ pub(super) fn adopt(
 
 /// Names the hosts that the cluster has and the record lacks.
 pub(super) fn note_others(record: &Record, nodes: &[NodeSummary]) {
-    let others = nodes.iter().filter(|it| it.role == Role::Storage && !is_known(record, it));
+    // The record may lack a disk of a known host.
+    let is_of_known_host = |node: &NodeSummary| {
+        let has = |host: &Host| {
+            HostNode::all(DISKS).any(|it| host.place.address(it) == node.plain_address())
+        };
+        record.hosts.iter().any(has)
+    };
+    let others = nodes.iter().filter(|it| it.role == Role::Storage && !is_of_known_host(it));
     output::notes(
         Code::NextStep,
         others.map(|it| {
@@ -130,6 +138,7 @@ fn described(name: &str, facts: &BTreeMap<String, String>) -> Option<(ClusterId,
         mounts: String::new(),
         keys: BTreeMap::new(),
         is_adopted: true,
+        disks: Vec::new(),
     };
     Some((facts.get("cluster")?.parse().ok()?, host))
 }

@@ -5,12 +5,11 @@ use std::path::Path;
 use master::logic::replicated::people::access::LocalKeys;
 use node::config::NodeConfig;
 use node::keys::{Credentials, NODE_FILE};
-use proto::status::Role;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
-use super::machine::config_of;
-use super::requests::{Entrance, MARK, Place, Reply, Request, TIERS, own_digest};
+use super::host_node::{DISKS, HostNode};
+use super::requests::{Entrance, MARK, Place, Reply, Request, own_digest};
 use super::service;
 use crate::dev::lock::is_held;
 use crate::{founding, serve};
@@ -27,15 +26,15 @@ pub fn run() -> Result<(), Failure> {
     let mut reply = Reply::default();
     match request {
         Request::Show => {}
-        Request::Check { digest, place } => {
-            check(folder, &digest, place)?;
+        Request::Check { digest, place, disk_count } => {
+            check(folder, &digest, place, disk_count)?;
             service::enable(folder);
         }
         Request::Prepare { name, place, cluster, tiers } => {
             std::fs::write(&changed, "").context(|| format!("write {}", changed.display()))?;
-            for (tier, entrance) in tiers {
-                write_config(folder, tier, &name, place, &cluster)?;
-                enter(folder, tier, entrance).map_err(|it| it.within(tier.name()))?;
+            for (node, entrance) in tiers {
+                write_config(folder, node, &name, place, &cluster)?;
+                enter(folder, node, entrance).map_err(|it| it.within(&node.to_string()))?;
             }
         }
         Request::Start => {
@@ -61,16 +60,16 @@ pub fn run() -> Result<(), Failure> {
     (reply.starts_at_boot, reply.errors) =
         (service::starts_at_boot(folder), service::errors(folder));
     reply.is_running = is_held(folder);
-    let key = |tier: Role| {
-        let data = Some(folder.join(tier.name())).filter(|_| config_of(folder, tier).exists())?;
-        Some((tier, Credentials::read(&data.join(NODE_FILE)).ok()??.key.public().to_string()))
+    let key = |node: HostNode| {
+        let data = Some(node.data(folder)).filter(|_| node.config(folder).exists())?;
+        Some((node, Credentials::read(&data.join(NODE_FILE)).ok()??.key.public().to_string()))
     };
-    reply.keys = TIERS.into_iter().filter_map(key).collect();
+    reply.keys = HostNode::all(DISKS).filter_map(key).collect();
     let reply = serde_json::to_string(&reply).context(|| "write the reply".into())?;
     output::print(&format!("\n{MARK}reply {reply}\n"))
 }
 
-fn check(folder: &Path, digest: &str, place: Place) -> Result<(), Failure> {
+fn check(folder: &Path, digest: &str, place: Place, disk_count: usize) -> Result<(), Failure> {
     if own_digest()? != digest {
         // The next run then copies the program again.
         let _ = std::fs::remove_file(folder.join("digest"));
@@ -89,8 +88,8 @@ fn check(folder: &Path, digest: &str, place: Place) -> Result<(), Failure> {
             folder.display()
         )));
     }
-    for tier in TIERS.into_iter().filter(|tier| !is_held(&folder.join(tier.name()))) {
-        let address = place.address(tier);
+    for node in HostNode::all(disk_count).filter(|node| !is_held(&node.data(folder))) {
+        let address = place.address(node);
         node::network::listen_once(address.trim_start_matches("tcp://")).map_err(|error| {
             Failure::failed(format!(
                 "cannot listen on {address}: {error}; stop the program that has the port, or give \
@@ -104,22 +103,26 @@ fn check(folder: &Path, digest: &str, place: Place) -> Result<(), Failure> {
 /// Writes the configuration of a node, unless it has one. Its user may have edited that.
 fn write_config(
     folder: &Path,
-    tier: Role,
+    node: HostNode,
     name: &str,
     place: Place,
     cluster: &str,
 ) -> Result<(), Failure> {
-    let path = config_of(folder, tier);
+    let path = node.config(folder);
     if path.exists() {
         return Ok(());
     }
     let inside = |name: &str| folder.join(name).display().to_string();
+    let name = match node {
+        HostNode::Tier(_) => name.to_owned(),
+        HostNode::Disk(_) => format!("{name}-{node}"),
+    };
     let settings = [
-        ("name", name.to_owned()),
+        ("name", name),
         ("cluster", cluster.to_owned()),
-        ("listen", place.address(tier)),
-        ("data", inside(tier.name())),
-        ("log_file", inside(&format!("{tier}.log"))),
+        ("listen", place.address(node)),
+        ("data", inside(&node.to_string())),
+        ("log_file", inside(&format!("{node}.log"))),
     ];
     let lines = settings.map(|(key, value)| format!("{key} = {}\n", toml::Value::from(value)));
     let text = format!("[node]\n{}", lines.concat());
@@ -127,8 +130,9 @@ fn write_config(
         .context(|| format!("write {}", path.display()))
 }
 
-fn enter(folder: &Path, tier: Role, entrance: Entrance) -> Result<(), Failure> {
-    let config = config_of(folder, tier);
+fn enter(folder: &Path, node: HostNode, entrance: Entrance) -> Result<(), Failure> {
+    let config = node.config(folder);
+    let tier = node.tier();
     match entrance {
         Entrance::Founding { admin, admin_name } => {
             let admin = admin.parse().context(|| "read the admin's key".into())?;

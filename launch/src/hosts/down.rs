@@ -23,7 +23,14 @@ if grep -qsF "$folder" "/proc/$(cat "$folder/lock" 2>/dev/null)/cmdline"; then
   echo "cannot stop the nodes in $folder: end process $(cat "$folder/lock") there" >&2
   exit 1
 fi
-if [ -n "$ours" ] && [ -n "$kept" ]; then rm -rf "$folder" || exit; fi
+if [ -n "$ours" ] && [ -n "$kept" ]; then
+  for link in "$folder"/disk-*; do
+    [ -L "$link" ] || continue
+    disk=$(dirname "$(readlink "$link")")
+    if grep -qs "$cluster" "$disk/cluster"; then rm -rf "$disk" || exit; else echo "@remuda unmounted $disk"; fi
+  done
+  rm -rf "$folder" || exit
+fi
 while [ -n "$kept" ] && [ "$folder" != "$kept" ] && { [ ! -e "$folder" ] || rmdir "$folder"; } 2>/dev/null; do
   folder=$(dirname "$folder")
 done"#;
@@ -97,7 +104,8 @@ pub(super) fn end(
         match result {
             Ok(said) if purge => {
                 let Host { name, folder, .. } = host;
-                if said.contains_key("absent") {
+                let absent = said.get("absent").map(|_| folder);
+                if let Some(folder) = absent.or(said.get("unmounted")) {
                     output::note(
                         Code::Leftovers,
                         &format!(

@@ -2,13 +2,12 @@
 //!
 //! The nodes are processes of their own, so that a worker that runs out of memory does not end a master.
 
-use std::path::{Path, PathBuf};
-
 use node::stop::Stop;
 use proto::status::Role;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
+use super::host_node::{DISKS, HostNode};
 use crate::dev::lock::Lock;
 use crate::dev::supervisor::{Change, Program, Restart, STOP_TIMEOUT, Supervisor};
 use crate::flags::Serve;
@@ -17,10 +16,6 @@ use crate::serve::{end_with, end_with_folder};
 /// The tiers in the order of their stages: the last stops first.
 const STAGES: [Role; 5] =
     [Role::Master, Role::Storage, Role::Balancer, Role::Worker, Role::Gateway];
-
-pub(super) fn config_of(folder: &Path, tier: Role) -> PathBuf {
-    folder.join(format!("{tier}.toml"))
-}
 
 /// Runs `remuda serve machine`.
 pub fn run(flags: &Serve) -> Result<(), Failure> {
@@ -39,16 +34,18 @@ pub fn run(flags: &Serve) -> Result<(), Failure> {
     let folder = flags.config.as_deref().ok_or_else(|| usage("a machine needs --config"))?;
     flags.parent.map(end_with).transpose()?;
     let executable = std::env::current_exe().context(|| "find this program".into())?;
-    let program = |(stage, tier): (usize, Role)| {
-        let config = Some(config_of(folder, tier)).filter(|it| it.exists())?;
+    let program = |node: HostNode| {
+        let config = Some(node.config(folder)).filter(|it| it.exists())?;
+        let stage = STAGES.iter().position(|tier| *tier == node.tier())?;
         let parent = format!("--parent={}", std::process::id());
-        let words = ["serve", tier.name(), &parent, "--config"].map(Into::into);
+        let words = ["serve", node.tier().name(), &parent, "--config"].map(Into::into);
         let arguments = [&words[..], &[config.into()]].concat();
-        let name = tier.to_string();
+        let name = node.to_string();
         let executable = executable.clone();
         Some(Program { name, executable, arguments, log: None, stage })
     };
-    let programs: Vec<Program> = STAGES.into_iter().enumerate().filter_map(program).collect();
+    let nodes = STAGES.map(HostNode::Tier).into_iter().chain((0..DISKS).map(HostNode::Disk));
+    let programs: Vec<Program> = nodes.filter_map(program).collect();
     if programs.is_empty() {
         return Err(usage(&format!("{} has no configuration of a tier", folder.display())));
     }

@@ -9,6 +9,7 @@
 mod adoption;
 pub mod agent;
 pub mod down;
+mod host_node;
 pub mod machine;
 mod record;
 mod requests;

@@ -21,6 +21,9 @@ say mounts "$({ mount_of "$folder/master"; mount_of "$folder/storage"; } | uniq 
 for tier in master storage; do
   [ -e "$folder/$tier/identity" ] && say $tier yes
 done
+for link in "$folder"/disk-*; do
+  [ -L "$link" ] && say "${link##*/}" "$(dirname "$(readlink "$link")")"
+done
 [ -w "$existing" ] && say writable yes
 if [ -f "$folder/cluster" ]; then
   say cluster "$(cat "$folder/cluster")"

@@ -12,6 +12,7 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use terminal::failure::{Context, Failure};
 
+use super::host_node::HostNode;
 use super::requests::Place;
 
 /// The balancers of a cluster: one group.
@@ -50,10 +51,20 @@ pub(super) struct Host {
     pub(super) mounts: String,
     /// The public keys of its nodes. The roster drops a worker that is away for long.
     #[serde(default)]
-    pub(super) keys: BTreeMap<Role, String>,
+    pub(super) keys: BTreeMap<HostNode, String>,
     /// True if this entry rests on the word of the host itself.
     #[serde(default)]
     pub(super) is_adopted: bool,
+    #[serde(default, rename = "disk", skip_serializing_if = "Vec::is_empty")]
+    pub(super) disks: Vec<Disk>,
+}
+
+/// A further disk of a host. Its folder is like the host's own, but has only a storage node's data.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Disk {
+    pub(super) folder: String,
+    /// Its mount point at the last check.
+    pub(super) mounts: String,
 }
 
 /// The files of one cluster on the user's machine. No other `up` or `down` runs while this lives.
@@ -89,7 +100,7 @@ impl Files {
         let lookup = ClusterLookup::of_process(None);
         let Some(variable) = &lookup.variable else { return Ok(()) };
         let mut own = read_cluster_file(&self.key).map(|it| it.addresses).unwrap_or_default();
-        own.extend(record.hosts.iter().map(|it| it.place.address(Role::Master)));
+        own.extend(record.hosts.iter().map(|it| it.place.address(HostNode::MASTER)));
         match lookup.find() {
             Ok(found) if found.addresses.iter().any(|it| own.contains(it)) => Ok(()),
             Err(_) if *variable == self.name => Ok(()),
@@ -185,6 +196,11 @@ pub(super) fn assign_tiers(hosts: &mut [&mut Host], balancer_count: usize, is_pa
 }
 
 impl Host {
+    /// Returns the nodes that the host shall run.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = HostNode> {
+        HostNode::all(self.disks.len()).filter(|it| self.tiers.contains(&it.tier()))
+    }
+
     /// Returns the name of the host's nodes: its destination without the user.
     pub(super) fn node_name(&self) -> &str {
         let name = self.name.rsplit('@').next().unwrap_or_default();

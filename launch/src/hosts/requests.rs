@@ -6,12 +6,10 @@
 use core::net::{IpAddr, SocketAddr};
 use std::collections::BTreeMap;
 
-use proto::status::Role;
 use serde::{Deserialize, Serialize};
 use terminal::failure::{Context, Failure};
 
-/// The tiers of a host, in the order of their ports.
-pub(super) const TIERS: [Role; 4] = [Role::Master, Role::Balancer, Role::Storage, Role::Worker];
+use super::host_node::HostNode;
 
 /// The word that begins a line of a reply. A host's `.bashrc` may print other lines.
 pub(super) const MARK: &str = "@remuda ";
@@ -20,14 +18,13 @@ pub(super) const MARK: &str = "@remuda ";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Place {
     pub(super) ip: IpAddr,
-    /// The first of four ports.
+    /// The first of four ports. Each further disk takes another.
     pub(super) port: u16,
 }
 
 impl Place {
-    pub(super) fn address(self, tier: Role) -> String {
-        let offset = TIERS.iter().position(|it| *it == tier).unwrap_or(0) as u16;
-        format!("tcp://{}", SocketAddr::new(self.ip, self.port + offset))
+    pub(super) fn address(self, node: HostNode) -> String {
+        format!("tcp://{}", SocketAddr::new(self.ip, self.port.saturating_add(node.port_offset())))
     }
 }
 
@@ -40,13 +37,15 @@ pub(super) enum Request {
     Check {
         digest: String,
         place: Place,
+        #[serde(default)]
+        disk_count: usize,
     },
-    /// Gives each tier a configuration and a key.
+    /// Gives each node a configuration and a key.
     Prepare {
         name: String,
         place: Place,
         cluster: String,
-        tiers: BTreeMap<Role, Entrance>,
+        tiers: BTreeMap<HostNode, Entrance>,
     },
     /// Stops the nodes, takes this program into use, and starts them.
     Start,
@@ -73,13 +72,13 @@ pub(super) enum Entrance {
 pub(super) struct Reply {
     pub(super) is_running: bool,
     /// The public key of each node that has joined.
-    pub(super) keys: BTreeMap<Role, String>,
+    pub(super) keys: BTreeMap<HostNode, String>,
     /// True if the host has got tiers since its last start.
     pub(super) is_changed: bool,
     /// True if a unit starts the nodes after a reboot.
     pub(super) starts_at_boot: bool,
     /// The error of each node that fails at each start.
-    pub(super) errors: BTreeMap<Role, String>,
+    pub(super) errors: BTreeMap<HostNode, String>,
 }
 
 /// Returns the digest of this program.

@@ -11,11 +11,10 @@ use std::process::{Command, Stdio};
 
 use node::clock::Clock;
 use node::stop::Stop;
-use proto::status::Role;
 use proto::time::Duration;
 use terminal::failure::{Context, Failure};
 
-use super::requests::TIERS;
+use super::host_node::{DISKS, HostNode};
 use crate::child;
 use crate::dev::lock::{Holder, is_held};
 
@@ -55,7 +54,7 @@ pub(super) fn start(folder: &Path) -> Result<(), Failure> {
     }
     // A probe of the lock could make the supervisor fail to take it. So this waits for a node.
     if awaits(START_TIMEOUT, || {
-        TIERS.iter().any(|it| runs(folder, *it)) || !errors(folder).is_empty()
+        HostNode::all(DISKS).any(|it| runs(folder, it)) || !errors(folder).is_empty()
     }) {
         return Ok(());
     }
@@ -79,21 +78,21 @@ pub(super) fn starts_at_boot(folder: &Path) -> bool {
 }
 
 /// Returns the error of each node that has refused its configuration, or has failed three times.
-pub(super) fn errors(folder: &Path) -> BTreeMap<Role, String> {
+pub(super) fn errors(folder: &Path) -> BTreeMap<HostNode, String> {
     let path = folder.join(LOG);
     let is_fresh = path.metadata().is_ok_and(|it| {
         Duration::from_secs(it.mtime().unsigned_abs()) + FRESH > node::clock::time_of_day()
     });
     let log = is_fresh.then(|| std::fs::read_to_string(path).ok()).flatten().unwrap_or_default();
-    let of = |tier: Role| {
+    let of = |node: HostNode| {
         // The supervisor may be that of an earlier release, whose log is its only record.
-        let mark = format!("note: the {tier} ended (exit code ");
+        let mark = format!("note: the {node} ended (exit code ");
         let (before, code) = log.rsplit_once(&mark)?;
         let error = before.lines().rev().find_map(|it| it.strip_prefix("error: "))?;
         (code.starts_with("2)") || log.matches(&mark).count() >= 3)
-            .then(|| (tier, error.to_owned()))
+            .then(|| (node, error.to_owned()))
     };
-    TIERS.into_iter().filter(|it| !runs(folder, *it)).filter_map(of).collect()
+    HostNode::all(DISKS).filter(|it| !runs(folder, *it)).filter_map(of).collect()
 }
 
 /// Stops the supervisor and its nodes, also for the next boot.
@@ -104,7 +103,7 @@ pub(super) fn stop(folder: &Path) -> Result<(), Failure> {
         holder.wait(STOP_SECONDS);
     }
     // The nodes of a killed supervisor stop by themselves.
-    let is_over = || !is_held(folder) && TIERS.iter().all(|it| !is_held(&folder.join(it.name())));
+    let is_over = || !is_held(folder) && HostNode::all(DISKS).all(|it| !is_held(&it.data(folder)));
     match awaits(START_TIMEOUT, is_over) {
         true => Ok(()),
         false => Err(Failure::failed(format!("the nodes in {} do not stop", folder.display()))),
@@ -112,8 +111,8 @@ pub(super) fn stop(folder: &Path) -> Result<(), Failure> {
 }
 
 /// Returns true if a node's lock file names a running process.
-fn runs(folder: &Path, tier: Role) -> bool {
-    let text = std::fs::read_to_string(folder.join(tier.name()).join("lock")).unwrap_or_default();
+fn runs(folder: &Path, node: HostNode) -> bool {
+    let text = std::fs::read_to_string(node.data(folder).join("lock")).unwrap_or_default();
     text.trim()
         .parse::<u32>()
         .is_ok_and(|pid| pid != std::process::id() && Path::new(&format!("/proc/{pid}")).exists())

@@ -24,8 +24,9 @@ use terminal::connect::{OrFail, cluster};
 use terminal::failure::Failure;
 use terminal::output;
 
+use super::host_node::{HostNode, TIERS};
 use super::record::Host;
-use super::requests::{Entrance, Reply, Request, TIERS};
+use super::requests::{Entrance, Reply, Request};
 use super::ssh::Ssh;
 use crate::child;
 
@@ -57,19 +58,19 @@ impl Admin {
         Ok(Admin { cluster, stop: stop.clone() })
     }
 
-    /// Returns an invitation for each tier of a host that has no key.
+    /// Returns an invitation for each node of a host that has no key.
     pub(super) fn invite(
         &self,
         host: &Host,
         state: &Reply,
-    ) -> Result<BTreeMap<Role, Entrance>, Failure> {
+    ) -> Result<BTreeMap<HostNode, Entrance>, Failure> {
         let client = self.cluster.client();
-        let invite = |tier: &Role| {
+        let invite = |node: HostNode| {
             let masters = masters::voters(client)?;
-            let key = keys::invite(client, KeyRole::of(*tier), "", 1, INVITATION)?;
-            Ok((*tier, Entrance::Invitation(Credentials { key, masters, file: None }.invitation())))
+            let key = keys::invite(client, KeyRole::of(node.tier()), "", 1, INVITATION)?;
+            Ok((node, Entrance::Invitation(Credentials { key, masters, file: None }.invitation())))
         };
-        host.tiers.iter().filter(|tier| !state.keys.contains_key(tier)).map(invite).collect()
+        host.nodes().filter(|node| !state.keys.contains_key(node)).map(invite).collect()
     }
 
     /// Returns the roster's nodes, with the masters that do not vote yet.
@@ -96,6 +97,16 @@ impl Admin {
 
     /// Waits until all nodes of a host have joined and answer.
     pub(super) fn await_host(&self, ssh: &Ssh, host: &Host, state: &Reply) -> Result<(), Failure> {
+        self.await_nodes(ssh, host, state, &Vec::from_iter(host.nodes()))
+    }
+
+    fn await_nodes(
+        &self,
+        ssh: &Ssh,
+        host: &Host,
+        state: &Reply,
+        wanted: &[HostNode],
+    ) -> Result<(), Failure> {
         let mut missing = Vec::new();
         let mut errors = Vec::new();
         let mut clock = Clock::start();
@@ -103,27 +114,27 @@ impl Admin {
             let mut own = self.nodes().unwrap_or_default();
             own.retain(|it| is_of(it, state));
             let answers = self.cluster.client().answering(&own).unwrap_or_default();
-            let answering: Vec<Role> =
-                own.iter().zip(answers).filter(|it| it.1).map(|it| it.0.role).collect();
-            missing = host.tiers.iter().filter(|tier| !answering.contains(tier)).copied().collect();
+            let answering = own.iter().zip(answers).filter(|it| it.1);
+            let answering = Vec::from_iter(answering.filter_map(|it| which_of(it.0, state)));
+            missing = wanted.iter().filter(|node| !answering.contains(node)).copied().collect();
             if !missing.is_empty() && clock.now().0 > ASKING.0 {
-                (errors, clock) = (errors_of(ssh, host), Clock::start());
+                (errors, clock) = (errors_among(ssh, host, wanted), Clock::start());
             }
             missing.is_empty() || !errors.is_empty()
         })?;
         if !errors.is_empty() {
             return Err(Failure::failed(errors.join("\n")));
         }
-        let Some(tier) = missing.first().filter(|_| !is_there) else { return Ok(()) };
+        let Some(node) = missing.first().filter(|_| !is_there) else { return Ok(()) };
         let Host { name, folder, place, .. } = host;
         Err(Failure::failed(format!(
-            "{name}: its {tier} does not answer at {}",
-            place.address(*tier)
+            "{name}: its {node} does not answer at {}",
+            place.address(*node)
         ))
         .hint(format!(
-            "open ports {} to {} between the hosts and from here, or read {folder}/{tier}.log there",
+            "open ports {} to {} between the hosts and from here, or read {folder}/{node}.log there",
             place.port,
-            place.port + TIERS.len() as u16 - 1
+            usize::from(place.port) + TIERS.len() + host.disks.len() - 1
         )))
     }
 
@@ -184,35 +195,49 @@ impl Admin {
         Ok(drain::set(client, &roster, &workers, None)?)
     }
 
-    /// Returns the storage node at a host's address, if the state has its key.
-    pub(super) fn storage_of(&self, host: &Host, state: &Reply) -> Result<Option<NodeId>, Failure> {
-        let is_it =
-            |it: &NodeSummary| it.role == Role::Storage && is_at(it, host) && is_of(it, state);
-        Ok(self.nodes()?.into_iter().find(is_it).map(|it| it.node))
+    /// Returns the storage nodes at a host's addresses whose keys the state has.
+    pub(super) fn storage_of(
+        &self,
+        host: &Host,
+        state: &Reply,
+    ) -> Result<BTreeMap<HostNode, NodeId>, Failure> {
+        let found = |node: &NodeSummary| {
+            let which = which_of(node, state).filter(|it| it.tier() == Role::Storage)?;
+            (node.plain_address() == host.place.address(which)).then_some((which, node.node))
+        };
+        Ok(self.nodes()?.iter().filter_map(found).collect())
     }
 
-    /// Returns that node if it gives its files away, as after an interrupted removal.
+    /// Returns those that give their files away, as after an interrupted removal.
     pub(super) fn drained_storage(
         &self,
         host: &Host,
         state: &Reply,
-    ) -> Result<Option<NodeId>, Failure> {
-        let Some(node) = self.storage_of(host, state)? else { return Ok(None) };
-        Ok(matches!(self.ring_state(node)?, Some(RingState::Draining | RingState::Drained))
-            .then_some(node))
+    ) -> Result<Vec<NodeId>, Failure> {
+        let mut drained = Vec::new();
+        for node in self.storage_of(host, state)?.into_values() {
+            if let Some(RingState::Draining | RingState::Drained) = self.ring_state(node)? {
+                drained.push(node);
+            }
+        }
+        Ok(drained)
     }
 
-    /// Drains the worker and the storage node of a running host.
+    /// Drains the worker and the storage nodes of a running host.
     pub(super) fn hand_over(
         &self,
         ssh: &Ssh,
         host: &Host,
         state: &Reply,
-        node: NodeId,
+        storage: &BTreeMap<HostNode, NodeId>,
     ) -> Result<(), Failure> {
-        self.await_host(ssh, &Host { tiers: [Role::Storage].into(), ..host.clone() }, state)?;
+        self.await_nodes(ssh, host, state, &Vec::from_iter(storage.keys().copied()))?;
         self.drain(host, state)?;
         output::note(Code::Progress, &format!("{}: its files move to the other hosts", host.name));
+        storage.values().try_for_each(|node| self.drain_storage(host, *node))
+    }
+
+    fn drain_storage(&self, host: &Host, node: NodeId) -> Result<(), Failure> {
         if self.ring_state(node)? != Some(RingState::Drained) {
             self.repeat(|| self.change_ring(RingAction::Drain, node))?;
         }
@@ -241,20 +266,22 @@ impl Admin {
             ))
             .hint("repair the login, so that its files can move first"));
         }
-        let listed = gone.iter().filter_map(|it| Some((it.role, key_of(&it.address)?.to_string())));
-        let mut keys: Vec<_> = listed.chain(host.keys.clone()).collect();
+        let listed = gone.iter().filter(|it| it.role != Role::Master);
+        let listed = listed.filter_map(|it| Some(key_of(&it.address)?.to_string()));
         // A master loses its key with its vote.
-        keys.retain(|(tier, key)| *tier != Role::Master && state.keys.get(tier) != Some(key));
-        for node in gone {
+        let recorded = host.keys.iter().filter(|(node, _)| **node != HostNode::MASTER);
+        let mut keys = Vec::from_iter(listed.chain(recorded.map(|(_, key)| key.clone())));
+        keys.retain(|key| state.keys.values().all(|own| own != key));
+        for node in &gone {
             match node.role {
                 // A new master at the same address replaces the old one by itself.
-                Role::Master if state.keys.contains_key(&Role::Master) => continue,
+                Role::Master if state.keys.contains_key(&HostNode::MASTER) => continue,
                 Role::Master => {
                     masters::remove(self.cluster.client(), node.plain_address())?;
                     continue;
                 }
                 Role::Storage if self.ring_state(node.node)? != Some(RingState::Drained) => {
-                    self.refuse_second_loss(&node)?;
+                    self.refuse_second_loss(&gone)?;
                     output::note(
                         Code::Progress,
                         &format!("{}: its files are copied from other replicas", host.name),
@@ -271,16 +298,16 @@ impl Admin {
             self.repeat(|| self.forget(node.node))?;
         }
         let mut known = if keys.is_empty() { Vec::new() } else { self.cluster.access_keys()? };
-        known
-            .retain(|it| it.state == KeyState::Valid && keys.iter().any(|(_, key)| *key == it.key));
+        known.retain(|it| it.state == KeyState::Valid && keys.contains(&it.key));
         let mut valid = known.iter().filter_map(|it| it.key.parse().ok());
         Ok(valid.try_for_each(|key| keys::revoke(self.cluster.client(), key))?)
     }
 
-    /// Fails if another storage node is missing too. The two may have all replicas of a file.
-    fn refuse_second_loss(&self, lost: &NodeSummary) -> Result<(), Failure> {
+    /// Fails if a storage node of another host is missing too. The two may have all replicas of a file.
+    fn refuse_second_loss(&self, lost: &[NodeSummary]) -> Result<(), Failure> {
         let mut others = self.nodes()?;
-        others.retain(|it| it.role == Role::Storage && it.node != lost.node);
+        others
+            .retain(|it| it.role == Role::Storage && lost.iter().all(|lost| lost.node != it.node));
         if !self.cluster.client().answering(&others).or_fail()?.contains(&false) {
             return Ok(());
         }
@@ -324,22 +351,32 @@ impl Admin {
 
 /// Returns the errors of a host's nodes that cannot start.
 pub(super) fn errors_of(ssh: &Ssh, host: &Host) -> Vec<String> {
+    errors_among(ssh, host, &Vec::from_iter(host.nodes()))
+}
+
+fn errors_among(ssh: &Ssh, host: &Host, nodes: &[HostNode]) -> Vec<String> {
     let mut errors = ssh.ask(host, &Request::Show).unwrap_or_default().errors;
-    errors.retain(|tier, _| host.tiers.contains(tier));
+    errors.retain(|node, _| nodes.contains(node));
     errors
         .iter()
-        .map(|(tier, it)| {
-            format!("{}: its {tier} cannot start: {}", host.name, child::last_lines(it))
+        .map(|(node, it)| {
+            format!("{}: its {node} cannot start: {}", host.name, child::last_lines(it))
         })
         .collect()
 }
 
 pub(super) fn is_at(node: &NodeSummary, host: &Host) -> bool {
-    node.plain_address() == host.place.address(node.role)
+    let mut possible = HostNode::all(host.disks.len()).filter(|it| it.tier() == node.role);
+    possible.any(|it| node.plain_address() == host.place.address(it))
 }
 
 /// Returns true if the node has one of the keys of a host.
 fn is_of(node: &NodeSummary, state: &Reply) -> bool {
-    let key = key_of(&node.address).map(|it| it.to_string());
-    state.keys.get(&node.role).is_some_and(|own| Some(own) == key.as_ref())
+    which_of(node, state).is_some()
+}
+
+fn which_of(node: &NodeSummary, state: &Reply) -> Option<HostNode> {
+    let key = key_of(&node.address)?.to_string();
+    let found = state.keys.iter().find(|(which, own)| which.tier() == node.role && **own == key);
+    found.map(|(which, _)| *which)
 }

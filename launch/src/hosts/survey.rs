@@ -2,6 +2,7 @@
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::process::Command;
 
 use node::stop::Stop;
@@ -9,7 +10,8 @@ use proto::status::Role;
 use proto::time::Duration;
 use terminal::failure::Failure;
 
-use super::record::{Host, Record};
+use super::host_node::{DISKS, HostNode};
+use super::record::{Disk, Host, Record};
 use super::requests::{Place, Reply, Request, own_digest};
 use super::ssh::{Ssh, for_all};
 use crate::child;
@@ -29,6 +31,9 @@ const REMOTE_DISKS: [&str; 10] =
 
 /// The tiers whose folders hold data of value.
 const STORING: [Role; 2] = [Role::Master, Role::Storage];
+
+/// What `probe.sh` says.
+type Facts = BTreeMap<String, String>;
 
 /// A host that has passed the checks.
 #[derive(Clone, Debug)]
@@ -112,14 +117,20 @@ impl<'a> Survey<'a> {
     }
 
     /// Checks the hosts without changing them. An error begins with the name of its host.
+    /// The hosts of `named`, or all if that is empty, get the disks of `flags`.
     pub(super) fn probe(
         &self,
         names: &[String],
-        lost_disks: &[String],
+        named: &[String],
+        flags: &Up,
     ) -> (Vec<Surveyed>, Vec<String>) {
         let mut passed = Vec::<Surveyed>::new();
         let mut errors = Vec::new();
-        let results = for_all(names, |name| self.probe_one(name, lost_disks));
+        let results = for_all(names, |name| {
+            let gets_disks = named.is_empty() || named.contains(name);
+            let new_disks = if gets_disks { &flags.disk[..] } else { &[] };
+            self.probe_one(name, flags.lost_disk.contains(name), new_disks)
+        });
         for (name, result) in names.iter().zip(results) {
             let result = result.and_then(|new| {
                 let twin = passed.iter().find(|it| it.identity == new.identity).map(|it| &it.host);
@@ -146,25 +157,37 @@ impl<'a> Survey<'a> {
         (passed, errors)
     }
 
-    fn probe_one(&self, name: &str, lost_disks: &[String]) -> Result<Surveyed, String> {
-        let record = self.record;
-        let known = self.record.host(name).ok();
+    /// Returns the facts about a host and its `folder`. If that is empty, it is a new one inside `data`.
+    fn facts(&self, host: &str, folder: &str, data: &str) -> Result<Facts, String> {
         let variables = [
-            ("folder", known.map_or("", |it| &it.folder)),
-            ("data", record.data.as_deref().unwrap_or_default()),
+            ("folder", folder),
+            ("data", data),
             ("name", self.name),
-            ("network", record.network.as_deref().unwrap_or_default()),
+            ("network", self.record.network.as_deref().unwrap_or_default()),
             ("python", &self.python.version),
             ("python_path", &self.python.path),
         ];
-        let facts = self.ssh.script(name, &variables, include_str!("probe.sh"))?;
+        self.ssh.script(host, &variables, include_str!("probe.sh"))
+    }
+
+    fn probe_one(
+        &self,
+        name: &str,
+        has_lost_disk: bool,
+        new_disks: &[String],
+    ) -> Result<Surveyed, String> {
+        let record = self.record;
+        let known = self.record.host(name).ok();
+        let data = record.data.as_deref().unwrap_or_default();
+        let facts = self.facts(name, known.map_or("", |it| &it.folder), data)?;
         let fact = |key: &str| facts.get(key).map_or("", String::as_str);
-        if let Some(known) = known.filter(|it| !lost_disks.contains(&it.name)) {
-            refuse_unmounted(known, &facts)?;
+        if let Some(known) = known.filter(|_| !has_lost_disk) {
+            let tiers = STORING.into_iter().filter(|it| known.tiers.contains(it));
+            refuse_unmounted(name, &known.folder, &known.mounts, tiers, &facts)?;
         }
         let mounts = fact("mounts").to_owned();
-        self.judge(&facts, known.is_none())?;
-        let host = match known {
+        self.judge(&facts, known.is_none(), "--data")?;
+        let mut host = match known {
             Some(known) => Host { mounts, ..known.clone() },
             None => {
                 let ip = fact("address").parse::<IpAddr>().map_err(|_| {
@@ -180,11 +203,25 @@ impl<'a> Survey<'a> {
                     mounts,
                     keys: BTreeMap::new(),
                     is_adopted: false,
+                    disks: Vec::new(),
                 }
             }
         };
+        // Another admin may have added disks.
+        let linked =
+            (host.disks.len()..DISKS).map_while(|it| facts.get(&HostNode::Disk(it).to_string()));
+        host.disks.extend(linked.map(|it| Disk { folder: it.clone(), mounts: String::new() }));
+        for disk in &mut host.disks {
+            let facts = self.facts(name, &disk.folder, "")?;
+            if !has_lost_disk {
+                refuse_unmounted(name, &disk.folder, &disk.mounts, [Role::Storage], &facts)?;
+            }
+            self.judge(&facts, false, "--disk")?;
+            disk.mounts = facts.get("mounts").cloned().unwrap_or_default();
+        }
+        new_disks.iter().try_for_each(|path| self.add_disk(&mut host, path))?;
         Ok(Surveyed {
-            may_replace_nodes: !host.is_adopted || lost_disks.contains(&host.name),
+            may_replace_nodes: !host.is_adopted || has_lost_disk,
             host,
             is_new: known.is_none(),
             has_program: fact("digest") == self.digest,
@@ -194,11 +231,39 @@ impl<'a> Survey<'a> {
         })
     }
 
-    fn judge(&self, facts: &BTreeMap<String, String>, is_new: bool) -> Result<(), String> {
+    /// Checks the folder of a `--disk`, and adds it to the host, unless that has it.
+    fn add_disk(&self, host: &mut Host, path: &str) -> Result<(), String> {
+        let facts = self.facts(&host.name, "", path.trim_end_matches('/'))?;
+        let fact = |key: &str| facts.get(key).cloned().unwrap_or_default();
+        let new = Disk { folder: fact("folder"), mounts: fact("mounts") };
+        if host.disks.iter().any(|it| it.folder == new.folder) {
+            return Ok(());
+        }
+        let is_used =
+            host.mounts == new.mounts || host.disks.iter().any(|it| it.mounts == new.mounts);
+        if Path::new(&new.folder).parent() != Some(Path::new(&fact("existing")))
+            && new.folder != fact("existing")
+        {
+            return Err(format!("{path} is no folder: create it, or mount the disk"));
+        } else if is_used {
+            let mount = new.mounts;
+            return Err(format!(
+                "{path} is on {mount}, which has a storage node already: mount the disk"
+            ));
+        } else if host.disks.len() == DISKS {
+            return Err(format!("a host has at most {DISKS} further disks"));
+        }
+        self.judge(&facts, true, "--disk")?;
+        host.disks.push(new);
+        Ok(())
+    }
+
+    /// `flag` is the one that chooses the folder.
+    fn judge(&self, facts: &Facts, is_new: bool, flag: &str) -> Result<(), String> {
         let fact = |key: &str| facts.get(key).map_or("", String::as_str);
         let own = format!("Linux {}", std::env::consts::ARCH);
         let folder = fact("folder");
-        let elsewhere = "give --data a folder on a local disk that you may write to";
+        let elsewhere = format!("give {flag} a folder on a local disk that you may write to");
         let free_kib = fact("free_kib").parse().unwrap_or(u64::MAX);
         Err(match (fact("system"), fact("disk"), fact("cluster")) {
             (system, ..) if system != own => {
@@ -211,7 +276,7 @@ impl<'a> Survey<'a> {
                 format!("{folder} is in memory, and would be lost at a reboot: {elsewhere}")
             }
             (.., "unknown") => {
-                format!("{folder} has other files: choose another --cluster or --data")
+                format!("{folder} has other files: choose another --cluster or {flag}")
             }
             (.., cluster) if !["", &self.record.cluster].contains(&cluster) => format!(
                 "it is a host of another cluster, {cluster}: choose another --cluster and --port"
@@ -241,6 +306,8 @@ impl<'a> Survey<'a> {
         const SCRIPT: &str = r#"umask 022; mkdir -p "$folder" || exit
             grep -qs "$cluster" "$folder/cluster" || echo "$cluster" >"$folder/cluster" ||
               { echo "cannot write to $folder: is its disk full?" >&2; exit 1; }"#;
+        // A purge follows the link, so that comes first.
+        const LINK: &str = r#"ln -sfn "$folder/storage" "$link" || exit"#;
         let ssh = self.ssh;
         let host = &it.host;
         if !it.has_program {
@@ -248,7 +315,15 @@ impl<'a> Survey<'a> {
             ssh.script(&host.name, &variables, SCRIPT)?;
             ssh.copy_program(host)?;
         }
-        let check = Request::Check { digest: self.digest.clone(), place: host.place };
+        for (position, disk) in host.disks.iter().enumerate() {
+            let link = format!("{}/{}", host.folder, HostNode::Disk(position));
+            let variables =
+                [("folder", &*disk.folder), ("cluster", &self.record.cluster), ("link", &link)];
+            let script = format!("{LINK}\n{SCRIPT}\nmkdir -p -m 700 \"$folder/storage\" || exit");
+            ssh.script(&host.name, &variables, &script)?;
+        }
+        let digest = self.digest.clone();
+        let check = Request::Check { digest, place: host.place, disk_count: host.disks.len() };
         let state = ssh.ask(host, &check).map_err(|error| match error {
             _ if error.contains("GLIBC") || error.contains("shared libraries") => {
                 format!("{error}; use the program of the wheel, which needs only glibc 2.28")
@@ -258,10 +333,9 @@ impl<'a> Survey<'a> {
             }
             _ => error,
         })?;
-        match host.tiers.iter().find(|tier| !it.may_replace_nodes && !state.keys.contains_key(tier))
-        {
-            Some(tier) => Err(format!(
-                "its {tier} has no key: if it should have one, add --lost-disk {}",
+        match host.nodes().find(|node| !it.may_replace_nodes && !state.keys.contains_key(node)) {
+            Some(node) => Err(format!(
+                "its {node} has no key: if it should have one, add --lost-disk {}",
                 host.name
             )),
             // A restart shows whether a node's fault has been repaired.
@@ -270,13 +344,18 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// Fails if a host lacks data, unless the disks of the last check are known to be mounted.
-fn refuse_unmounted(host: &Host, facts: &BTreeMap<String, String>) -> Result<(), String> {
-    let is_missing = |tier: &Role| host.tiers.contains(tier) && !facts.contains_key(tier.name());
-    if !STORING.iter().any(is_missing) || facts.get("mounts") == Some(&host.mounts) {
+/// Fails if a folder lacks the data of a tier, unless the `mounts` of the last check are there.
+fn refuse_unmounted(
+    name: &str,
+    folder: &str,
+    mounts: &str,
+    tiers: impl IntoIterator<Item = Role>,
+    facts: &Facts,
+) -> Result<(), String> {
+    let is_whole = tiers.into_iter().all(|tier| facts.contains_key(tier.name()));
+    if is_whole || facts.get("mounts").is_some_and(|now| now == mounts) {
         return Ok(());
     }
-    let Host { name, folder, mounts, .. } = host;
     let disk = if mounts.is_empty() { "its disk" } else { mounts };
     Err(format!(
         "the data in {folder} is missing: mount {disk}; if the disk is lost, add --lost-disk \

@@ -13,6 +13,7 @@ use remuda::flags::ClusterArgs;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
+use super::host_node::HostNode;
 use super::record::{BALANCERS, Files, Host, Record, assign_tiers};
 use super::requests::{Entrance, Reply, Request};
 use super::settling::{Admin, errors_of, is_at};
@@ -40,9 +41,10 @@ pub fn run(flags: &Up) -> Result<(), Failure> {
     let named = named(flags)?;
     let python = Python::find();
     let mut run = Run::open(flags, &named)?;
-    let names = run.names(named, flags.remove.as_deref())?;
+    let names = run.names(&named, flags.remove.as_deref())?;
     let is_founding = run.record.hosts.is_empty();
-    let result = run.check(&names, flags, &python).and_then(|()| run.start(flags, is_founding));
+    let result =
+        run.check(&names, &named, flags, &python).and_then(|()| run.start(flags, is_founding));
     let result = result.map_err(|failure| match run.stop.is_requested() {
         true => Failure::interrupted(&run.stop),
         false if failure.is_unreachable() => run.explain(failure),
@@ -86,9 +88,9 @@ impl Run {
     }
 
     /// Returns all hosts that shall run, the known ones first.
-    fn names(&self, named: Vec<String>, removed: Option<&str>) -> Result<Vec<String>, Failure> {
+    fn names(&self, named: &[String], removed: Option<&str>) -> Result<Vec<String>, Failure> {
         let known = self.record.hosts.iter().map(|it| it.name.clone());
-        let new = named.into_iter().filter(|it| self.record.host(it).is_err());
+        let new = named.iter().filter(|it| self.record.host(it).is_err()).cloned();
         let names: Vec<String> = known.chain(new).filter(|it| Some(&**it) != removed).collect();
         if let Some(host) = removed.map(|it| self.record.host(it)).transpose()? {
             self.record.refuse_partial()?;
@@ -110,7 +112,13 @@ impl Run {
     }
 
     /// Checks the hosts, copies the program, and records the hosts with their tiers.
-    fn check(&mut self, names: &[String], flags: &Up, python: &Python) -> Result<(), Failure> {
+    fn check(
+        &mut self,
+        names: &[String],
+        named: &[String],
+        flags: &Up,
+        python: &Python,
+    ) -> Result<(), Failure> {
         let is_founding = self.record.hosts.is_empty();
         let needs_successor =
             self.leaving(flags).is_some_and(|it| it.tiers.contains(&Role::Master));
@@ -127,14 +135,17 @@ impl Run {
             }
         };
         let (hosts, errors) = Survey::new(&self.ssh, &self.record, &self.files.name, python)?
-            .probe(names, &flags.lost_disk);
+            .probe(names, named, flags);
         self.errors = errors;
         refuse(&mut self.errors)?;
         if hosts.is_empty() {
             return Err(Failure::unreachable(std::mem::take(&mut self.errors).join("\n")));
         }
         self.hosts = hosts;
-        self.remember(|host, it| host.mounts.clone_from(&it.host.mounts));
+        self.remember(|host, it| {
+            host.mounts.clone_from(&it.host.mounts);
+            host.disks.clone_from(&it.host.disks);
+        });
         // `remuda down` must know a host before anything is on it.
         self.record
             .hosts
@@ -247,7 +258,7 @@ impl Run {
             self.remember_keys()?;
         }
         for Surveyed { host, state, .. } in &self.hosts {
-            if let Some(node) = admin.drained_storage(host, state)? {
+            for node in admin.drained_storage(host, state)? {
                 output::note(
                     Code::NextStep,
                     &format!(
@@ -323,13 +334,13 @@ impl Run {
         let state = ask(Request::Show).unwrap_or_default();
         // The name may lead to the host's successor by now, so the key decides.
         let storage = admin.storage_of(host, &state)?;
-        if let Some(node) = storage {
+        if !storage.is_empty() {
             output::notes(
                 Code::NodeTrouble,
                 self.errors.iter().map(|it| format!("{it}; moving files may wait for it")),
             );
             let started = if state.is_running { Ok(()) } else { ask(Request::Start).map(drop) };
-            started.and_then(|()| admin.hand_over(&self.ssh, host, &state, node)).map_err(
+            started.and_then(|()| admin.hand_over(&self.ssh, host, &state, &storage)).map_err(
                 |it| {
                     it.hint(format!(
                         "repair that and run this again; to give up the files that only {name} \
@@ -340,7 +351,7 @@ impl Run {
             ask(Request::Stop { purge: false })?;
         }
         admin.retire(host, &Reply::default())?;
-        if storage.is_some() {
+        if !storage.is_empty() {
             let hosts = std::slice::from_ref(host);
             let errors = down::end(&self.ssh, &self.files, &mut self.record, hosts, true)?;
             output::notes(
@@ -382,12 +393,12 @@ impl Run {
             admin_name: crate::dev::admin_name(),
         };
         let it = &mut self.hosts[first];
-        let request = prepare(&self.record, &it.host, [(Role::Master, founding)].into());
+        let request = prepare(&self.record, &it.host, [(HostNode::MASTER, founding)].into());
         it.state =
             self.ssh.steady().ask(&it.host, &request).map_err(|error| of(&it.host, &error))?;
-        let master = it.state.keys.get(&Role::Master).and_then(|it| it.parse().ok());
+        let master = it.state.keys.get(&HostNode::MASTER).and_then(|it| it.parse().ok());
         let master = master.ok_or_else(|| of(&it.host, "its master has no key"))?;
-        let addresses = vec![with_key(&it.host.place.address(Role::Master), master)];
+        let addresses = vec![with_key(&it.host.place.address(HostNode::MASTER), master)];
         KeyFile { addresses, key: Some(key) }.write(&self.files.key).context(failed)
     }
 
@@ -511,7 +522,7 @@ impl Run {
 fn prepare(
     record: &Record,
     host: &Host,
-    tiers: std::collections::BTreeMap<Role, Entrance>,
+    tiers: std::collections::BTreeMap<HostNode, Entrance>,
 ) -> Request {
     let name = host.node_name().to_owned();
     let cluster = record.cluster.clone();

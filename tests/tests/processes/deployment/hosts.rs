@@ -67,6 +67,28 @@ fn up_and_down_delete_only_what_is_known_to_be_needless() {
 }
 
 #[test]
+fn each_further_disk_has_a_storage_node_and_is_given_up_only_on_request() {
+    let script = r#"
+        mkdir a b 'first disk' second plain; mount --bind 'first disk' /run/disk/a; mount --bind second /run/disk/b
+        up() { remuda up only --ssh "sh $PWD/ssh" --data /run/disk/data "$@" >said 2>&1; }
+        stores() { remuda nodes | grep -c '^storage'; }
+        up --disk /run/disk/absent || grep -o 'is no folder' said
+        up --disk /run/disk/plain || grep -o 'has a storage node already' said
+        up --disk /run/disk/a || cat said; stores
+        mkdir files; for n in {1..30}; do head -c 99999 /dev/urandom >files/$n; done
+        remuda put --replicas 2 files files >said 2>&1
+        up --disk /run/disk/a/ --disk /run/disk/b || cat said; stores
+        remuda ring rebalance --wait >said 2>&1; remuda down; umount /run/disk/a
+        up || grep -o 'mount /run/disk/a;' said; ls a
+        mount --bind 'first disk' /run/disk/a; rm -r /run/disk/a/cluster-default
+        up || cat said; stores; remuda get name:files back >said 2>&1; diff -r files back
+        remuda down --purge; find 'first disk' second -mindepth 1"#;
+    let wanted = "is no folder\nhas a storage node already\n2\n3\n1 of 1 hosts are stopped\n\
+                  mount /run/disk/a;\n3\n1 of 1 hosts are purged\n";
+    prints(&format!("{HOST}{script}"), wanted);
+}
+
+#[test]
 fn masters_with_drawn_keys_found_one_cluster_and_a_lost_first_master_joins_it() {
     let script = r#"
         remuda cluster keys --kubernetes lab/it 2>/dev/null | python3 -c '
