@@ -78,7 +78,9 @@ async fn answer(shared: &Arc<Shared>, route: &Route, request: Request) -> Result
     };
     let ticket = call.query.strip_prefix("ticket=").filter(|_| route.right == Right::Download);
     let with_ticket = ticket.and_then(|it| shared.secrets.holder(it, &Grant::ticket(&call.path)));
-    if route.right != Right::Open && !with_ticket.is_some_and(|it| shared.is_valid(&it)) {
+    if let Some(holder) = with_ticket.filter(|it| shared.is_valid(it)) {
+        call.holder = holder;
+    } else if route.right != Right::Open {
         call.holder = shared.holder(&call.login, &Grant::Login).await?;
     }
     if route.right == Right::Write && !call.holder.may_write {

@@ -6,6 +6,7 @@ mod files;
 mod inputs;
 mod jobs;
 mod logins;
+mod running;
 mod submissions;
 mod transfers;
 mod values;
@@ -20,6 +21,7 @@ pub(crate) fn table() -> Vec<Route> {
         jobs::routes(),
         submissions::routes(),
         files::routes(),
+        running::routes(),
         transfers::routes(),
         values::routes(),
     ]

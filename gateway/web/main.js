@@ -10,7 +10,7 @@ import { jobsPage } from "./jobs.js";
 import { overviewPage } from "./overview.js";
 import { button, empty, head, trouble } from "./parts.js";
 import { currentLogin, logIn, logOut, track, updates } from "./server.js";
-import { storagePage } from "./storage.js";
+import { storagePage, usagePage } from "./storage.js";
 import { taskPage } from "./task.js";
 
 const [header, main] = /** @type {HTMLElement[]} */ ([...document.querySelectorAll("header, main")]);
@@ -35,7 +35,7 @@ function page() {
     if (name === "jobs") return job ? jobPage(job, query) : jobsPage(query);
     if (name === "cluster") return job ? nodePage(job) : clusterPage();
     if (name === "events") return eventsPage(query);
-    if (name === "storage") return storagePage(query);
+    if (name === "storage") return job ? usagePage() : storagePage(query);
     return name ? empty("There is no such page.") : overviewPage();
 }
 

@@ -1,6 +1,6 @@
 // The page of the stored data: space, repair, owners and names.
 
-/** @import { Health, Name, Ring, Storage } from "./api.d.ts" */
+/** @import { Health, Name, Ring, SpaceUse, SpaceUser, Storage } from "./api.d.ts" */
 /** @import { Polled } from "./server.js" */
 import { complaints } from "./cluster.js";
 import { h } from "./dom.js";
@@ -65,7 +65,7 @@ export function storagePage(query) {
         ]),
         section(
             "Nodes",
-            null,
+            link("#/storage/usage", "What uses the space?"),
             h(
                 "div.card.flush",
                 table([
@@ -104,6 +104,34 @@ export function storagePage(query) {
                     ),
                 )
                 : empty("No file or folder has a name yet.", "remuda put FILE NAME"),
+        ),
+    ];
+}
+
+/** Who and what uses the space. Measuring reads the lists of all folders, so it is seldom repeated. */
+export function usagePage() {
+    /** @type {Polled<SpaceUse>} */
+    const { value: usage } = use("df/usage", 600);
+    if (!usage) return head("Use of space", ["Measuring…"]);
+    /** @param {SpaceUser} user */
+    const sizes = (user) => [bytes(user.own_bytes), bytes(user.bytes)];
+    const columns = ["Removal frees.number", "Needs.number.wide"];
+    const owners = usage.owners.map((it) => [named(it.owner || "–"), ...sizes(it)]);
+    const items = usage.items.map((it) => {
+        const job = it.source.match(/^job:(.*)/)?.[1];
+        const title = job ? link(`#/jobs/${job}`, named(it.name || job.slice(0, 8))) : named(it.source);
+        return [title, named(it.owner || "–"), ...sizes(it)];
+    });
+    return [
+        head("Use of space", [
+            `${bytes(usage.bytes)}, without further replicas`,
+            usage.is_incomplete && h("span.bad", "some data cannot be read, so these numbers are too low"),
+        ]),
+        section("Owners", null, h("div.card.flush", table(["Owner.name", ...columns], owners))),
+        section(
+            "Largest names and jobs",
+            null,
+            h("div.card.flush", table(["Name.name", "Owner", ...columns], items)),
         ),
     ];
 }

@@ -1,6 +1,6 @@
 // The page of one task: its input, its attempts, its output and its files.
 
-/** @import { Explanation, JobStatus, Tail, Task } from "./api.d.ts" */
+/** @import { Entry, Explanation, JobStatus, Tail, Task } from "./api.d.ts" */
 /** @import { Polled } from "./server.js" */
 import { download } from "./actions.js";
 import { element, h } from "./dom.js";
@@ -10,6 +10,8 @@ import { use } from "./server.js";
 
 /** The stages through which the tasks of a running job pass all the time. */
 const USUAL = ["not_granted", "next", "at_worker", "asked", "running", "reporting", "finished"];
+
+const FILE_COLUMNS = ["Name.name", "Size.number", "Action.number"];
 
 /** @param {string} id @param {string} number @param {URLSearchParams} query */
 export function taskPage(id, number, query) {
@@ -75,7 +77,7 @@ export function taskPage(id, number, query) {
             ],
             h("div.card.flush", output(tail)),
         ),
-        files(path, task),
+        tail?.running_on ? runningFiles(path, query.has("files")) : files(path, task),
         section(
             "Debug",
             null,
@@ -135,24 +137,44 @@ export function output(tail, title = "") {
 
 /** @param {string} path @param {Task} task */
 function files(path, task) {
-    const rows = task.outputs.map((it) => {
-        const address = `${path}/outputs/${it.name.split("/").map(encodeURIComponent).join("/")}`;
-        const isFile = it.kind !== "folder" && it.kind !== "link";
-        return [
-            [
-                named(it.name),
-                it.target && [" → ", named(it.target)],
-                it.is_cut && h("small", " too long; its middle is missing"),
-            ],
-            isFile ? bytes(it.bytes ?? 0) : it.kind,
-            isFile && button("Download", () => download(address)),
-        ];
-    });
+    const rows = task.outputs.map((it) => fileRow(`${path}/outputs`, it));
     const more = task.output_count > rows.length && `${count(rows.length)} of ${count(task.output_count)}`;
     return rows.length > 0 &&
         section(
             "Files",
             more,
-            h("div.card.flush", table(["Name.name", "Size.number", "Action.number"], rows)),
+            h("div.card.flush", table(FILE_COLUMNS, rows)),
         );
+}
+
+/**
+ * The folder of a running task. It is listed only on request, because only the job's owner may see it.
+ * @param {string} path
+ * @param {boolean} isWanted
+ */
+function runningFiles(path, isWanted) {
+    if (!isWanted) return section("Files", link(`#/${path}?files`, "Show them as they are now"));
+    /** @type {Polled<Entry[]>} */
+    const { value: entries = [] } = use(`${path}/running`, 5);
+    const rows = entries.slice(0, 1000).map((it) => fileRow(`${path}/running`, it));
+    const more = entries.length > rows.length && `${count(rows.length)} of ${count(entries.length)}`;
+    return section("Files", more, h("div.card.flush", table(FILE_COLUMNS, rows)));
+}
+
+/**
+ * @param {string} folder
+ * @param {{ name: string, kind: string, bytes?: number | null, target?: string | null, is_cut?: boolean }} file
+ */
+function fileRow(folder, { name, kind, bytes: size, target, is_cut }) {
+    const address = `${folder}/${name.split("/").map(encodeURIComponent).join("/")}`;
+    const isFile = kind !== "folder" && kind !== "link";
+    return [
+        [
+            named(name),
+            target && [" → ", named(target)],
+            is_cut && h("small", " too long; its middle is missing"),
+        ],
+        isFile ? bytes(size ?? 0) : kind,
+        isFile && button("Download", () => download(address)),
+    ];
 }

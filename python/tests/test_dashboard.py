@@ -89,6 +89,29 @@ def test_the_share_of_a_job_includes_the_progress_of_its_running_tasks(client, c
         cli("cancel", "begun")
 
 
+def test_pages_show_the_files_of_a_running_task_and_the_use_of_space(client, cli, tmp_path):
+    (tmp_path / "large").write_bytes(bytes(range(256)) * 12_000)
+    cli("put", tmp_path / "large", "filler")
+    cli(
+        "submit", "--name", "writer", "--", "sh", "-c", "echo so far >md.log; echo begun; sleep 120"
+    )
+    job = json.loads(cli("status", "writer", "--json").splitlines()[0])["job"]
+    try:
+        with browser_page() as page:
+            page.goto(link := client.dashboard_link)
+            page.get_by_role("navigation", name="Pages").get_by_text("Storage").click()
+            page.get_by_role("link", name="What uses the space?").click()
+            expect(page.get_by_role("row", name="name:filler")).to_contain_text("2.9 MiB")
+
+            page.goto(f"{link.partition('#')[0]}#/jobs/{job}/tasks/0")
+            page.get_by_role("link", name="Show them as they are now").click()
+            with page.expect_download() as download:
+                page.get_by_role("row", name="md.log").get_by_role("button").click()
+            assert pathlib.Path(download.value.path()).read_text() == "so far\n"
+    finally:
+        cli("cancel", "writer")
+
+
 def test_a_job_shows_its_flow_and_its_tasks_by_sample(client):
     def submit(count):
         samples = {"sample": [HTML, *(f"s{it}" for it in range(count))]}

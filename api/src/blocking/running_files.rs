@@ -35,7 +35,7 @@ impl Job {
         &'a self,
         place: TaskPath<'a>,
     ) -> Result<Option<RunningPath<'a>>> {
-        if place.attempt != Some(b"now") {
+        if !place.is_running() {
             return Ok(None);
         }
         let whole = self.whole()?;

@@ -123,6 +123,14 @@ impl Source {
         }
     }
 
+    /// Returns true for an address such as `job:JOB/TASK@now`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_of_running_task(&self) -> bool {
+        let place = task_and_path(&self.path).ok().flatten();
+        matches!(self.root, Root::Job(_)) && place.is_some_and(TaskPath::is_running)
+    }
+
     /// Refuses the address of an attempt, for a use that takes only the results of done tasks.
     pub(crate) fn refuse_attempt(&self) -> Result<()> {
         match (&self.root, task_and_path(&self.path)) {
@@ -166,6 +174,12 @@ pub(crate) struct TaskPath<'a> {
     /// The text behind `@`. It is empty in the address that lists the attempts.
     pub(crate) attempt: Option<&'a [u8]>,
     pub(crate) path: &'a [u8],
+}
+
+impl TaskPath<'_> {
+    pub(crate) fn is_running(self) -> bool {
+        self.attempt == Some(b"now")
+    }
 }
 
 /// Splits the path of a job's outputs, if it names a task.

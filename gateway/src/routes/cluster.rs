@@ -10,7 +10,7 @@ use super::inputs::{Nothing, page_size};
 use crate::call::Call;
 use crate::metrics;
 use crate::problem::Result;
-use crate::route::{Output, Route};
+use crate::route::{Output, Pace, Route};
 
 #[derive(Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -65,6 +65,16 @@ pub(super) fn routes() -> Vec<Route> {
             "Show the space, and the use of each owner",
             |call, Nothing {}| Ok(call.cluster().storage()?),
         ),
+        Route::new(
+            "GET /api/v1/df/usage",
+            "Measure the space of each owner, and of the 100 largest names and jobs",
+            |call, Nothing {}| {
+                let mut usage = call.cluster().space_use()?;
+                usage.items.truncate(100);
+                Ok(usage)
+            },
+        )
+        .paced(Pace::Scan),
         Route::new(
             "GET /api/v1/access",
             "List the keys of a closed cluster",

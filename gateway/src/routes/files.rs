@@ -20,11 +20,11 @@ use crate::pipe::{self, Reader};
 use crate::problem::{Code, Result};
 use crate::route::{Output, Pace, Right, Route, json, json_response};
 
-const BYTES: &str = "application/octet-stream";
+pub(super) const BYTES: &str = "application/octet-stream";
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct DownloadQuery {
+pub(super) struct DownloadQuery {
     /// A ticket in place of a login.
     #[serde(rename = "ticket")]
     _ticket: Option<String>,
@@ -107,7 +107,13 @@ fn entries(call: &Call, EntryQuery { source }: EntryQuery) -> Result<Vec<Entry>>
     if source.starts_with("job:") && !source.split('/').skip(1).any(|it| !["", "."].contains(&it)) {
         return Err(Code::Invalid.because("the source names no task").hint("write job:JOB/TASK"));
     }
-    Ok(call.cluster().list(&source.parse()?)?)
+    let source: Source = source.parse()?;
+    // All holders share this answer.
+    if source.is_of_running_task() {
+        let hint = "use /api/v1/jobs/JOB/tasks/TASK/running";
+        return Err(Code::Invalid.because("the source names a running task").hint(hint));
+    }
+    Ok(call.cluster().list(&source)?)
 }
 
 async fn upload(call: Call, query: UploadQuery, request: Request) -> Result<Response> {
@@ -161,7 +167,6 @@ async fn download(call: Call, _: DownloadQuery, request: Request) -> Result<Resp
         Ok((source.file_name(), content.length()?, content))
     };
     let (name, length, content) = shared.view_threads.run(open).await?;
-    let name = percent_encode(name.as_bytes(), NON_ALPHANUMERIC).to_string();
     let tag = content.file().map(|it| format!("\"{it}\""));
     // A name may have got another file since the first part was sent.
     let is_same = ["", tag.as_deref().unwrap_or("")].contains(&text(&asked, &header::IF_RANGE));
@@ -174,9 +179,6 @@ async fn download(call: Call, _: DownloadQuery, request: Request) -> Result<Resp
     }
     let sent = part.clone().unwrap_or(0..length);
     let headers = [
-        (header::CONTENT_TYPE, Some(BYTES.to_owned())),
-        (header::CONTENT_DISPOSITION, Some(format!("attachment; filename*=UTF-8''{name}"))),
-        (header::CONTENT_SECURITY_POLICY, Some("sandbox".to_owned())),
         (header::CONTENT_LENGTH, Some((sent.end - sent.start).to_string())),
         (
             header::CONTENT_RANGE,
@@ -196,10 +198,21 @@ async fn download(call: Call, _: DownloadQuery, request: Request) -> Result<Resp
     let status = if part.is_some() { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
     Ok((
         status,
+        attachment(&name),
         AppendHeaders(headers.into_iter().filter_map(|(name, it)| Some((name, it?)))),
         body,
     )
         .into_response())
+}
+
+/// Returns the headers that make a browser save a file, and never show it.
+pub(super) fn attachment(name: &OsStr) -> [(HeaderName, String); 3] {
+    let name = percent_encode(name.as_bytes(), NON_ALPHANUMERIC);
+    [
+        (header::CONTENT_TYPE, BYTES.to_owned()),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename*=UTF-8''{name}")),
+        (header::CONTENT_SECURITY_POLICY, "sandbox".to_owned()),
+    ]
 }
 
 fn source(call: &Call) -> Result<Source> {

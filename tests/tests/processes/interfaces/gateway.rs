@@ -98,6 +98,23 @@ fn a_token_has_only_its_rights_and_only_until_it_ends() {
 }
 
 #[test]
+fn only_the_owners_token_sees_the_files_of_a_running_task() {
+    let mut site = Site::closed();
+    with_gateway(&mut site, "");
+    site.answers(
+        r#"code bob api/v1/jobs -d '{"name": "md", "command": ["sh", "-c", "echo mine >file; sleep 100"]}'
+        running=api/v1/jobs/md/tasks/0/running; : >none
+        eventually 'ask bob $running/file | grep -q mine'; ask bob $running | grep -o '"name":"file"'
+        for path in $running $running/file 'api/v1/entries?source=job:md/0@now'; do ask viewer $path | grep -o 'belongs to\|names a running task'; done
+        for token in bob viewer; do
+            ticket=$(ask $token api/v1/tickets -d "{\"path\": \"/$running/file\"}" | cut -d '"' -f 4)
+            ask none "$running/file?ticket=$ticket" | grep -o 'mine\|belongs to'
+        done"#,
+        "200\n\"name\":\"file\"\nbelongs to\nbelongs to\nnames a running task\nmine\nbelongs to\n",
+    );
+}
+
+#[test]
 fn wrong_uploads_and_submissions_are_refused_and_ranges_are_exact() {
     let mut site = Site::closed();
     with_gateway(&mut site, "");
