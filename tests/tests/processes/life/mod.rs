@@ -3,6 +3,7 @@
 //! `steps.rs` has what users do, `mishaps.rs` what happens to machines, and `model.rs` the comparison.
 //! `flow.rs` has three jobs that build on each other, and `flow_readers.rs` their comparison.
 //! `sheet.rs` edits a sample sheet whose tasks are reused, and `long_task.rs` goes on from checkpoints.
+//! `second_thoughts.rs` has undo, dated backups and preemption.
 //! `LIFE_SEED` decides the steps, but not the timing of the processes. `make test` lives for a minute,
 //! and `make life` for `LIFE_MINUTES`.
 
@@ -11,6 +12,7 @@ mod flow_readers;
 mod long_task;
 mod mishaps;
 mod model;
+mod second_thoughts;
 mod sheet;
 mod steps;
 
@@ -38,7 +40,7 @@ const WORK: [Step; 9] = [
     ("edit the sheet", Life::edit_sheet),
 ];
 
-const MISHAPS: [Step; 11] = [
+const MISHAPS: [Step; 14] = [
     ("nodes away in turn", Life::be_away_in_turn),
     ("full disks", Life::fill_disks),
     ("restore the master", Life::restore_master),
@@ -50,6 +52,9 @@ const MISHAPS: [Step; 11] = [
     ("lost disk", Life::lose_a_disk),
     ("restore all", Life::restore_all),
     ("restarts", Life::restart),
+    ("undo", Life::undo),
+    ("dated backup", Life::back_up_at_night),
+    ("preemption", Life::preempt),
 ];
 
 #[test]
@@ -96,4 +101,14 @@ fn after_each_edit_of_a_sheet_exactly_the_predicted_tasks_run() {
     let equipment = Equipment { has_small_disks: false, has_false_clock: false };
     let mut life = Life::begin(number("LIFE_SEED", 1), equipment);
     (0..number("SHEET_EDITS", 25)).for_each(|_| life.edit_sheet());
+}
+
+#[test]
+fn the_model_holds_through_undo_dated_backups_and_preemption() {
+    let equipment = Equipment { has_small_disks: false, has_false_clock: false };
+    let mut life = Life::begin(number("LIFE_SEED", 1), equipment);
+    life.undo();
+    life.preempt();
+    (0..4).for_each(|_| life.back_up_at_night());
+    life.compare();
 }
