@@ -73,7 +73,8 @@ fn advise(found: &DataCheck) {
             "to put all replicas in their places now: remuda ring rebalance --wait",
         );
     }
-    if found.reset_shards > 0 {
+    // This command would give up the lost files too.
+    if found.reset_shards > 0 && !has(DataState::Lost) {
         output::note(
             Code::DataAtRisk,
             "registers may have lost values: set them again, and run `remuda check --give-up`",

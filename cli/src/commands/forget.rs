@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::internal::Code;
 use node::display::span;
 use node::text::first_few;
-use remuda::ErrorKind;
 use remuda::blocking::Cluster;
 use remuda::view::{JobFilter, JobState, JobStatus};
+use remuda::{ErrorKind, Uuid};
 use runner::flow::LastRun;
 use terminal::connect::{cluster, job_to_change};
 use terminal::failure::Failure;
@@ -38,7 +38,18 @@ pub(super) fn run(flags: &Forget) -> Result<(), Failure> {
     };
     let job = job_to_change(&cluster, text)?;
     let before = job.whole_job()?.status()?;
+    // The note is no reason to fail.
+    let readers = unsuccessful_readers(&cluster, before.job).unwrap_or_default();
     show(&job.forget()?, flags.listing.json)?;
+    if !readers.is_empty() && cluster.job_with_id(before.job).status().is_err() {
+        let text = format!(
+            "a retry of job {} needs this job, also to go on from a checkpoint; to bring it back: \
+             remuda undo job:{}",
+            first_few(readers),
+            before.job
+        );
+        output::note(Code::NextStep, &text);
+    }
     let parts = [before.job].into_iter().chain(before.retries);
     let left: Vec<_> = parts.filter_map(|part| cluster.job_with_id(part).status().ok()).collect();
     if let Some(JobStatus { job, done, tasks, .. }) = left.first() {
@@ -57,6 +68,13 @@ pub(super) fn run(flags: &Forget) -> Result<(), Failure> {
         );
     }
     Ok(())
+}
+
+/// Returns the jobs that need this one, and have ended with tasks that are not done.
+fn unsuccessful_readers(cluster: &Cluster, job: Uuid) -> remuda::Result<Vec<String>> {
+    let mut flow = cluster.job_with_id(job).flow()?;
+    flow.retain(|it| it.needs.contains(&job) && it.status.state.is_final() && !it.status.success());
+    Ok(flow.iter().map(|it| it.status.job.to_string()).collect())
 }
 
 /// Returns the user's finished jobs that meet all rules, the newest first.

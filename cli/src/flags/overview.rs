@@ -14,13 +14,16 @@ use super::Flags;
 /// All visible commands, grouped by purpose.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Try it", &["run", "dev", "bench"]),
-    ("Run jobs", &["submit", "wait", "cancel", "hold", "release", "priority", "retry", "forget"]),
+    (
+        "Run jobs",
+        &["submit", "wait", "cancel", "hold", "release", "priority", "update", "retry", "forget"],
+    ),
     (
         "Monitor jobs",
         &["jobs", "status", "tasks", "logs", "explain", "report", "accounting", "debug"],
     ),
     ("Inside a task", &["progress", "checkpoint"]),
-    ("Files and results", &["put", "get", "results", "cat", "ls", "rm", "mount"]),
+    ("Files and results", &["put", "get", "results", "cat", "ls", "rm", "undo", "mount"]),
     ("Shared values", &["register", "kv", "lock"]),
     (
         "Monitor the cluster",

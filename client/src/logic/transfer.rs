@@ -723,6 +723,9 @@ impl Transfer {
         let address = without_key(self.view.address(node).unwrap_or_default());
         let address = address.strip_prefix("tcp://").unwrap_or(address);
         match why {
+            UNREACHABLE if address.is_empty() => {
+                format!("storage node {node} has left the cluster")
+            }
             UNREACHABLE => format!("cannot reach {address} from here (storage node {node})"),
             _ => format!("storage node {address}: {why}"),
         }

@@ -37,8 +37,11 @@ pub(crate) fn faults((state, examples): &(LossState, String)) -> Vec<String> {
 }
 
 /// Returns the warning about registers that work again, and may have lost values.
+///
+/// It waits until the files are known to be whole, because its command would give them up too.
 pub(crate) fn warning((state, _): &(LossState, String)) -> Option<String> {
-    (state.reset_shard_count > 0).then(|| {
+    let are_files_whole = state.lost_count == 0 && state.is_check_due == 0;
+    (state.reset_shard_count > 0 && are_files_whole).then(|| {
         format!(
             "{} register shards lost most of their replicas, so registers may have an older value or \
              none: set them again, and then run `remuda check --give-up`",

@@ -40,3 +40,15 @@ fn a_name_is_copied_and_moved_without_a_transfer() {
     }
     lab.site.ok("remuda rm back; remuda ring sweep --wait; ! remuda put $(cat address) back");
 }
+
+#[test]
+fn forgetting_the_input_of_a_failed_job_says_how_to_save_its_checkpoint() {
+    let lab = Lab::start(1, Equipment::default());
+    lab.site.prints(
+        "submit --name prepare -- echo 1
+         submit --name md --checkpoint 0 --input p=job:prepare -- sh -c 'cat restart && exit; echo on >restart; remuda checkpoint; exit 1' || true
+         $(remuda forget prepare 2>&1 | grep -o 'remuda undo .*') >&2
+         remuda retry md --failed --wait >&2; remuda logs md --stdout; remuda forget prepare 2>&1 | grep -c 'a retry of' || true",
+        "on\n0\n",
+    );
+}
