@@ -445,6 +445,19 @@ export type Settings = {
   time_request?: number | string | null;
   writable_inputs?: boolean;
 };
+export type SpaceUse = {
+  bytes: number;
+  is_incomplete: boolean;
+  items: Array<SpaceUser>;
+  owners: Array<SpaceUser>;
+};
+export type SpaceUser = {
+  bytes: number;
+  name: string;
+  own_bytes: number;
+  owner: string;
+  source: string;
+};
 export type Statistics = {
   max: number;
   mean: number;

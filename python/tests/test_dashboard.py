@@ -101,7 +101,7 @@ def test_pages_show_the_files_of_a_running_task_and_the_use_of_space(client, cli
             page.goto(link := client.dashboard_link)
             page.get_by_role("navigation", name="Pages").get_by_text("Storage").click()
             page.get_by_role("link", name="What uses the space?").click()
-            expect(page.get_by_role("row", name="name:filler")).to_contain_text("2.9 MiB")
+            expect(page.get_by_role("row", name="name:filler")).to_contain_text("2.93 MiB")
 
             page.goto(f"{link.partition('#')[0]}#/jobs/{job}/tasks/0")
             page.get_by_role("link", name="Show them as they are now").click()

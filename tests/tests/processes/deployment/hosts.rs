@@ -74,7 +74,7 @@ fn each_further_disk_has_a_storage_node_and_is_given_up_only_on_request() {
         stores() { remuda nodes | grep -c '^storage'; }
         up --disk /run/disk/absent || grep -o 'is no folder' said
         up --disk /run/disk/plain || grep -o 'has a storage node already' said
-        up --disk /run/disk/a || cat said; stores
+        up --disk /run/disk/a || cat said; export REMUDA_CLUSTER=$PWD/.config/remuda/default.toml; stores
         mkdir files; for n in {1..30}; do head -c 99999 /dev/urandom >files/$n; done
         remuda put --replicas 2 files files >said 2>&1
         up --disk /run/disk/a/ --disk /run/disk/b || cat said; stores

@@ -103,10 +103,10 @@ fn only_the_owners_token_sees_the_files_of_a_running_task() {
     with_gateway(&mut site, "");
     site.answers(
         r#"code bob api/v1/jobs -d '{"name": "md", "command": ["sh", "-c", "echo mine >file; sleep 100"]}'
-        running=api/v1/jobs/md/tasks/0/running; : >none
+        running=api/v1/jobs/md/tasks/0/running; : >none; remuda token new eve --write >eve
         eventually 'ask bob $running/file | grep -q mine'; ask bob $running | grep -o '"name":"file"'
-        for path in $running $running/file 'api/v1/entries?source=job:md/0@now'; do ask viewer $path | grep -o 'belongs to\|names a running task'; done
-        for token in bob viewer; do
+        for path in $running $running/file 'api/v1/entries?source=job:md/0@now'; do ask eve $path | grep -o 'belongs to\|names a running task'; done
+        for token in bob eve; do
             ticket=$(ask $token api/v1/tickets -d "{\"path\": \"/$running/file\"}" | cut -d '"' -f 4)
             ask none "$running/file?ticket=$ticket" | grep -o 'mine\|belongs to'
         done"#,

@@ -42,6 +42,8 @@ impl Life {
         if !self.lab.equipment.has_small_disks {
             return;
         }
+        // What could be brought back would give way while the disks are filled.
+        self.ok("remuda ring sweep --wait");
         self.ok("head -c 12M /dev/urandom >ballast; remuda put ballast ballast");
         self.take_all_room();
         let [node, _] = self.storage_nodes();
