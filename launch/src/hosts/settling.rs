@@ -239,7 +239,7 @@ impl Admin {
 
     fn drain_storage(&self, host: &Host, node: NodeId) -> Result<(), Failure> {
         if self.ring_state(node)? != Some(RingState::Drained) {
-            self.repeat(|| self.change_ring(RingAction::Drain, node))?;
+            self.repeat(|| self.await_change(&self.request(RingAction::Drain, node)?))?;
         }
         // The wait also ends if the node dies, and the masters take it off the ring.
         let is_drained = || self.ring_state(node).is_ok_and(|it| it == Some(RingState::Drained));
@@ -272,6 +272,7 @@ impl Admin {
         let recorded = host.keys.iter().filter(|(node, _)| **node != HostNode::MASTER);
         let mut keys = Vec::from_iter(listed.chain(recorded.map(|(_, key)| key.clone())));
         keys.retain(|key| state.keys.values().all(|own| own != key));
+        self.give_up_storage(host, &gone)?;
         for node in &gone {
             match node.role {
                 // A new master at the same address replaces the old one by itself.
@@ -279,19 +280,6 @@ impl Admin {
                 Role::Master => {
                     masters::remove(self.cluster.client(), node.plain_address())?;
                     continue;
-                }
-                Role::Storage if self.ring_state(node.node)? != Some(RingState::Drained) => {
-                    self.refuse_second_loss(&gone)?;
-                    output::note(
-                        Code::Progress,
-                        &format!("{}: its files are copied from other replicas", host.name),
-                    );
-                    let remove = || self.change_ring(RingAction::Remove, node.node);
-                    // The masters refuse to remove a node twice. Forgetting it gives it up too.
-                    match self.ring_state(node.node)? {
-                        Some(RingState::Member | RingState::Draining) => self.repeat(remove)?,
-                        _ => drop(remove()),
-                    }
                 }
                 _ => {}
             }
@@ -301,6 +289,31 @@ impl Admin {
         known.retain(|it| it.state == KeyState::Valid && keys.contains(&it.key));
         let mut valid = known.iter().filter_map(|it| it.key.parse().ok());
         Ok(valid.try_for_each(|key| keys::revoke(self.cluster.client(), key))?)
+    }
+
+    /// Takes the storage nodes among `gone` off the ring, and waits until their files are copied.
+    fn give_up_storage(&self, host: &Host, gone: &[NodeSummary]) -> Result<(), Failure> {
+        let mut changes = Vec::new();
+        for node in gone.iter().filter(|it| it.role == Role::Storage) {
+            let state = self.ring_state(node.node)?;
+            if state == Some(RingState::Drained) {
+                continue;
+            }
+            self.refuse_second_loss(gone)?;
+            let mut remove =
+                || self.request(RingAction::Remove, node.node).map(|it| changes.push(it));
+            // The masters refuse to remove a node twice. Forgetting it gives it up too.
+            match state {
+                Some(RingState::Member | RingState::Draining) => self.repeat(remove)?,
+                _ => drop(remove()),
+            }
+        }
+        if !changes.is_empty() {
+            let text = format!("{}: its files are copied from other replicas", host.name);
+            output::note(Code::Progress, &text);
+        }
+        // No change ends while a further lost node is on the ring.
+        Ok(changes.iter().try_for_each(|change| self.await_change(change))?)
     }
 
     /// Fails if a storage node of another host is missing too. The two may have all replicas of a file.
@@ -316,10 +329,13 @@ impl Admin {
         ))
     }
 
-    fn change_ring(&self, action: RingAction, node: NodeId) -> remuda::Result<()> {
+    fn request(&self, action: RingAction, node: NodeId) -> remuda::Result<RingChange> {
         let order = RingOrder { is_forced: true, ..RingOrder::new(action, Some(node)) };
+        RingChange::request(self.cluster.client(), order)
+    }
+
+    fn await_change(&self, change: &RingChange) -> remuda::Result<()> {
         let client = self.cluster.client();
-        let change = RingChange::request(client, order)?;
         change
             .wait(client, &self.stop, &mut |_| (), &mut |text| output::note(Code::Waiting, text))
             .map(drop)
@@ -339,7 +355,7 @@ impl Admin {
     }
 
     /// Repeats a change that is refused until the masters have noticed a node's absence.
-    fn repeat(&self, change: impl Fn() -> remuda::Result<()>) -> Result<(), Failure> {
+    fn repeat(&self, mut change: impl FnMut() -> remuda::Result<()>) -> Result<(), Failure> {
         let mut result = Ok(());
         self.awaits(NOTICING, || {
             result = change();
