@@ -491,9 +491,11 @@ fn inputs_that_cannot_be_remounted_are_provided_elsewhere() {
     let job = cluster.submit(&arguments);
     let tree = mounted_tree(&cluster);
     let images = cluster.folder().join("worker-1/images");
-    said(Command::new("umount").arg("-l").arg(&images).arg(&tree));
+    said(Command::new("umount").arg("-l").arg(&tree));
     fs::remove_dir(&tree).unwrap();
     fs::write(&tree, "no folder").unwrap();
+    // This comes last, because the worker may repair it at any moment.
+    said(Command::new("umount").arg("-l").arg(&images));
     fs::write(&advance, "").unwrap();
     cluster.run(&["wait", &job]).ok();
     assert_eq!(cluster.run(&["logs", &job]).ok(), "small small small ");
