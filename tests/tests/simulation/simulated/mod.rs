@@ -65,6 +65,7 @@ fn the_bank_simulation_keeps_every_invariant() {
         "ranges moved",
         "workers moved",
         "tasks dispatched after a move",
+        "tasks preempted",
         "tasks crashed",
         "duplicate completions",
         "refused epochs",
