@@ -108,6 +108,8 @@ fn the_pipeline_simulation_keeps_every_invariant() {
         "files refused",
         // Only about one seed in 200 repairs a block, so the disk corruption scenario covers this.
         "blocks repaired",
+        // It takes long tasks on full workers and a higher priority, which a separate scenario has.
+        "tasks preempted",
     ];
     let missing: Vec<&str> =
         summary.missing().into_iter().filter(|name| !of_the_bank.contains(name)).collect();
