@@ -1,7 +1,8 @@
 //! A file that says how far the register log was synced. The log alone cannot tell damage in its last
 //! write from a crash, nor its own loss from a first start.
 //!
-//! It is not synced, because an old or torn marker only proves less.
+//! It is written before a change is acknowledged, so it outlasts a killed process. It is not synced,
+//! because an old or torn marker only proves less.
 
 use std::io;
 

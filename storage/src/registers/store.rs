@@ -9,7 +9,7 @@ use std::iter::Peekable;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use node::files::{Files, Open, is_full, rewrite_and_sync};
+use node::files::{File, Files, Open, is_full, rewrite_and_sync};
 use proto::ids::RingVersion;
 use proto::limits;
 use proto::register::{Part, Tag};
@@ -82,6 +82,8 @@ pub struct Store {
     trouble: Option<ChangeError>,
     /// True while a removed or cut log is not written anew, so that no change would be durable.
     is_log_lost: bool,
+    /// Open since the last call of [`Store::guard_log`].
+    marker: Option<Box<dyn File>>,
 }
 
 impl std::fmt::Debug for Store {
@@ -171,6 +173,7 @@ impl Store {
             rewrite_above,
             trouble,
             is_log_lost: false,
+            marker: None,
         };
         Ok((store, recovered))
     }
@@ -239,7 +242,11 @@ impl Store {
 
     fn append(&mut self, batch: &Batch) -> Result<(), ChangeError> {
         match self.log.append(&batch.bytes, self.limits.prepared_bytes) {
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                // The change is durable without it, and `guard_log` reports a marker that cannot be written.
+                _ = self.mark_synced();
+                Ok(())
+            }
             Err(AppendError::Write(error)) if is_full(&error) => {
                 tracing::warn!(%error, "the disk is full");
                 Err(ChangeError::DiskFull)
@@ -299,8 +306,13 @@ impl Store {
             self.rewrite = Some(Rewrite::begin(&*self.files, &self.folder, self.log.number + 1)?);
             while self.tidy() {}
         }
-        let marker = self.files.open(&self.folder.with_file_name(MARKER), Open::Either)?;
-        Position { log: self.log.number, offset: self.log.end }.write(&*marker)
+        self.marker = Some(self.files.open(&self.folder.with_file_name(MARKER), Open::Either)?);
+        self.mark_synced()
+    }
+
+    fn mark_synced(&self) -> io::Result<()> {
+        let synced = Position { log: self.log.number, offset: self.log.end };
+        self.marker.as_deref().map_or(Ok(()), |marker| synced.write(marker))
     }
 
     /// Does one step of rewriting the log, if that is due: copies and syncs
