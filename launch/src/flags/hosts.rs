@@ -20,7 +20,7 @@ pub struct Up {
     /// Give up a host; other hosts take its place and its files
     #[arg(long, value_name = "HOST")]
     pub remove: Option<String>,
-    /// Make new nodes on a host whose data disk is lost for good
+    /// Make new nodes on a host whose data disk is lost for good, or remove that host without it
     #[arg(long, value_name = "HOST")]
     pub lost_disk: Vec<String>,
     /// Your name for the cluster [default: default]

@@ -208,6 +208,18 @@ impl Admin {
         Ok(self.nodes()?.iter().filter_map(found).collect())
     }
 
+    /// Returns true if a storage node at a host's addresses may hold files, and the state lacks its key.
+    pub(super) fn lacks_storage(&self, host: &Host, state: &Reply) -> Result<bool, Failure> {
+        for node in self.nodes()? {
+            let is_missing =
+                node.role == Role::Storage && is_at(&node, host) && !is_of(&node, state);
+            if is_missing && self.ring_state(node.node)? != Some(RingState::Drained) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns those that give their files away, as after an interrupted removal.
     pub(super) fn drained_storage(
         &self,

@@ -252,7 +252,7 @@ impl Run {
             .try_for_each(|it| admin.retire(&it.host, &it.state))?;
         self.remember_keys()?;
         if let Some(host) = self.leaving(flags).cloned() {
-            self.remove(&admin, &host)?;
+            self.remove(&admin, &host, flags.lost_disk.contains(&host.name))?;
             self.assign_tiers(flags, BALANCERS)?;
             self.run_tiers(&admin, Vec::new(), false)?;
             self.remember_keys()?;
@@ -328,13 +328,19 @@ impl Run {
     }
 
     /// Gives a host up. Deletes its folder only if its storage node has handed over all its data.
-    fn remove(&mut self, admin: &Admin, host: &Host) -> Result<(), Failure> {
+    fn remove(&mut self, admin: &Admin, host: &Host, has_lost_disk: bool) -> Result<(), Failure> {
         let Host { name, folder, .. } = host;
         let ask = |request| self.ssh.ask(host, &request).map_err(|error| of(host, &error));
         let state = ask(Request::Show).unwrap_or_default();
         // The name may lead to the host's successor by now, so the key decides.
         let storage = admin.storage_of(host, &state)?;
         if !storage.is_empty() {
+            if !has_lost_disk && admin.lacks_storage(host, &state)? {
+                return Err(Failure::failed(format!(
+                    "{name}: one of its disks is missing, so it cannot hand over all its files"
+                ))
+                .hint(format!("mount the disk; to give its files up, add --lost-disk {name}")));
+            }
             output::notes(
                 Code::NodeTrouble,
                 self.errors.iter().map(|it| format!("{it}; moving files may wait for it")),
