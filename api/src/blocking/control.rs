@@ -1,5 +1,6 @@
 //! The changes that a job's handle can make.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use client::logic::jobs::{Change, JobSelector};
@@ -67,6 +68,7 @@ impl Job {
         let tasks = node::logic::ranges::joined(tasks);
         let mut workers = client.workers()?;
         let mut count = 0;
+        let mut silent = Vec::new();
         for part in whole.open_parts() {
             if !client.describe_fully(part.id())?.0.options().may_requeue() {
                 return Err(Error::invalid(
@@ -76,19 +78,31 @@ impl Job {
             }
             let position = whole.position_of(part.id()).unwrap_or_default();
             let found = workers.activities(Some(part.id()))?;
-            for (worker, running) in found.tasks {
+            let mut by_worker = BTreeMap::<&str, Vec<Range<u64>>>::new();
+            for (worker, running) in &found.tasks {
                 let task = running.task.0;
                 let number = whole.counted_number(position, task);
                 if number.is_some_and(|number| tasks.iter().any(|run| run.contains(&number))) {
-                    let only = std::iter::once(task..task + 1).collect::<Vec<_>>();
-                    workers
-                        .requeue(&worker.address, Some(part.id()), &only)
-                        .map_err(Error::failed)?;
+                    by_worker.entry(&worker.address).or_default().push(task..task + 1);
                     count += 1;
                 }
             }
+            for (address, own) in by_worker {
+                let own = node::logic::ranges::joined(own);
+                workers.requeue(address, Some(part.id()), &own).map_err(Error::failed)?;
+            }
+            silent.extend(found.silent.into_iter().map(|worker| worker.address));
         }
-        Ok(count)
+        let wanted_count: u64 = tasks.iter().map(|run| run.end - run.start).sum();
+        match silent.first() {
+            Some(address) if (count as u64) < wanted_count.min(whole.task_count()) => {
+                Err(Error::failed(format!(
+                    "{count} tasks are queued again, but the worker at {address} does not answer, and may run more"
+                ))
+                .with_hint("see `remuda health`; the tasks of a lost worker are queued again by themselves"))
+            }
+            _ => Ok(count),
+        }
     }
 
     /// Removes one job that has ended, with its results. For a handle that was found by a name, that

@@ -182,13 +182,17 @@ impl DirectConnections {
             });
             for FailedCall { request, error } in failed {
                 let Some(at) = in_flight.remove(&request) else { continue };
-                let _: ReadProgress<T> = match &error {
+                let took = match &error {
+                    _ if enough.is_some() => ReadProgress::All,
                     CallError::GaveUp { last: Some(refusal), .. } | CallError::Refused(refusal) => {
                         self.last_refusal = Some(refusal.text.clone());
                         each(at, NodeReply::Refused(&refusal.text))
                     }
                     _ => each(at, NodeReply::Silence),
                 };
+                if let ReadProgress::Enough(value) = took {
+                    enough = Some(value);
+                }
             }
         }
         // Ignore replies that arrive later.

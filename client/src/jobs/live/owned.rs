@@ -72,16 +72,12 @@ impl Workers<'_> {
         request: Vec<u8>,
         read: impl Fn(&Record<'_>) -> Result<T, String>,
     ) -> Result<T, String> {
-        let mut outcome = Err(format!("the worker at {address} does not answer"));
-        self.direct.ask(vec![(address, request)], &mut |_, reply| {
-            match reply {
-                NodeReply::Record(record) => outcome = read(record),
-                NodeReply::Refused(reason) => outcome = Err(reason.to_owned()),
-                NodeReply::Silence => {}
-            }
-            ReadProgress::<()>::All
+        let outcome = self.direct.ask(vec![(address, request)], &mut |_, reply| match reply {
+            NodeReply::Record(record) => ReadProgress::Enough(read(record)),
+            NodeReply::Refused(reason) => ReadProgress::Enough(Err(reason.to_owned())),
+            NodeReply::Silence => ReadProgress::All,
         });
-        outcome
+        outcome.unwrap_or_else(|| Err(format!("the worker at {address} does not answer")))
     }
 }
 
