@@ -319,3 +319,23 @@ def test_other_maps_are_not_observed(client, again):
 
     assert again(is_hooked, [0]) == [True]
     assert not any(client.map(is_hooked, range(20)))
+
+
+def test_a_cache_that_a_later_call_may_have_filled_is_named(scripts):
+    script = """
+        import array
+        SIZES = array.array("b", [0])
+        def work(n):
+            if n % 50 == 49:
+                SIZES[0] = len(open(HERE + "/table").read())
+            return SIZES[0]
+        def plain(n):
+            return len(open(HERE + "/table").read())
+        reusing = client.options(reuse="rows", batch=1)
+        print(*reusing.map(lambda rows: [*map(FUNCTION, rows)], range(200), name=HERE + "FUNCTION"))
+    """
+    scripts.write({"table": "a"})
+    for function, is_named in [("plain", False), ("work", True)]:
+        for _ in range(2):
+            scripts.run(script.replace("FUNCTION", function))
+        assert ("what calls may keep in arrays" in scripts.stderr) == is_named, scripts.stderr

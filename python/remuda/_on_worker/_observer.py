@@ -30,6 +30,8 @@ _BOOKKEEPERS = frozenset(
     "asyncio concurrent logging multiprocessing subprocess tempfile threading warnings".split()  # noqa: SIM905
 )
 
+_KEPT = Read(_reads.UNSEEN, "what calls may keep in arrays or compiled code", _reads.READS_NO_FILES)
+
 # What these load outlasts the call, as does what a module loads.
 _LOADERS = (Script.__init__.__code__, _once.Built.__init__.__code__)
 
@@ -152,6 +154,8 @@ class Observer:
         return kept.watch([frame for frame in frames[:lowest] if _may_keep(frame)])
 
     def end_call(self, outcome: Outcome, item: bytes) -> Outcome:
+        if not _has_failed(outcome) and self._first_reads.has_left_out_read():
+            self.share(_KEPT)
         own = self._take_reads(item) if self._current or self._unlinked else []
         return self._with_reads(outcome, self._link, own)
 
@@ -159,6 +163,8 @@ class Observer:
         self, outcomes: list[Outcome], rows: Sequence[Sequence[Any]], items: bytes
     ) -> list[Outcome]:
         """A file that rows name counts for those rows, and any other for all."""
+        if not all(map(_has_failed, outcomes)) and self._first_reads.has_left_out_read():
+            self.share(_KEPT)
         by_name: dict[str, list[Read]] = {}
         for read in self._take_reads(items):
             by_name.setdefault(read.name, []).append(read)
@@ -231,7 +237,7 @@ class Observer:
         return name
 
     def _with_reads(self, outcome: Outcome, link: str, own: list[Read]) -> Outcome:
-        if not isinstance(outcome, bytes) and outcome[0]:
+        if _has_failed(outcome):
             return outcome
         self._first_reads.note_success()
         reads = link.encode()
@@ -246,6 +252,10 @@ class Observer:
             if len(whole) <= PACKED_BYTES
             else (False, {RESULT: outcome, _reads.OUTPUT: reads})
         )
+
+
+def _has_failed(outcome: Outcome) -> bool:
+    return not isinstance(outcome, bytes) and outcome[0]
 
 
 def _may_keep(frame: types.FrameType) -> bool:
