@@ -15,7 +15,7 @@ use client::internal::Partial;
 use client::{Client, ClientError};
 use proto::description::MIRROR_ROOT;
 use proto::ids::{FileId, JobId};
-use proto::mirror::{MirrorReport, REPORT_OUTPUT};
+use proto::mirror::{ADDED_FOLDER_MODE, MirrorReport, REPORT_OUTPUT};
 use proto::segment::Output;
 use proto::status::OutputKind;
 use proto::tree::ModificationTime;
@@ -28,8 +28,19 @@ use crate::sent_trees::{Content, Sent, SentTrees};
 /// What has become of a task's changes.
 pub(crate) struct Fetched {
     pub(crate) deleted: Vec<Vec<u8>>,
+    /// The files that another task has written with the same content.
+    pub(crate) repeated: Vec<Vec<u8>>,
+    /// Those of [`MirrorReport::with_worker_path`] that reach the user.
+    pub(crate) with_worker_path: Vec<Vec<u8>>,
     /// The outputs that were not written, by their names.
     pub(crate) obstacles: Vec<(Vec<u8>, Obstacle)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Arrival {
+    Plain,
+    /// Another task has written the same. Had both run here, they might have added to each other's file.
+    Repeated,
 }
 
 /// A file that this run has written.
@@ -154,9 +165,22 @@ impl Download {
             None => MirrorReport::default(),
         };
         let mut obstacles = Vec::new();
-        for output in outputs.iter().filter(|output| !is_report(output)) {
-            match self.write(output, report.times.get(&output.name).copied(), origin) {
-                Ok(()) => {}
+        let mut repeated = Vec::new();
+        // The output of a stream has no name.
+        let mut with_worker_path =
+            Vec::from_iter(report.with_worker_path.get(&b"stdout"[..]).cloned());
+        for output in outputs.iter().filter(|output| !is_report(output) && !is_cache(output)) {
+            let name = &output.name;
+            match self.write(output, report.times.get(name).copied(), origin) {
+                Ok(_) if report.set_id_files.contains(name) => {
+                    let why = "its setuid or setgid bit, which a task may not set here";
+                    obstacles.push((name.clone(), Obstacle::Refused(why.into())));
+                }
+                Ok(arrival) => {
+                    repeated.extend((arrival == Arrival::Repeated).then(|| name.clone()));
+                    with_worker_path
+                        .extend(report.with_worker_path.contains(name).then(|| name.clone()));
+                }
                 Err(Obstacle::Cluster(error)) => return Err(error),
                 Err(obstacle) => obstacles.push((output.name.clone(), obstacle)),
             }
@@ -167,7 +191,7 @@ impl Download {
                 self.finish_folder(&name, mode, report.times.get(&name).copied(), origin);
             obstacles.extend(finished.err().map(|obstacle| (name, obstacle)));
         }
-        Ok(Fetched { deleted: report.deleted, obstacles })
+        Ok(Fetched { deleted: report.deleted, repeated, with_worker_path, obstacles })
     }
 
     fn write(
@@ -175,11 +199,9 @@ impl Download {
         output: &Output,
         time: Option<ModificationTime>,
         origin: Origin,
-    ) -> Result<(), Obstacle> {
-        let name = Path::new(OsStr::from_bytes(&output.name));
+    ) -> Result<Arrival, Obstacle> {
         let new = match output.kind {
-            _ if name.iter().any(|part| part == PYTHON_CACHE) => return Ok(()),
-            OutputKind::Stdout | OutputKind::Stderr => return Ok(()),
+            OutputKind::Stdout | OutputKind::Stderr => return Ok(Arrival::Plain),
             OutputKind::Folder => Content::Other,
             OutputKind::File => Content::File(client::content_id(output)?),
             OutputKind::Link => {
@@ -193,13 +215,13 @@ impl Download {
         let seen = sent.as_ref().map(|sent| &sent.content);
         let keeps_content = seen == Some(&new);
         if keeps_content && (output.kind != OutputKind::File || keeps_mode && keeps_time) {
-            return Ok(());
+            return Ok(Arrival::Plain);
         }
         let path = self.local_path(&in_tree)?;
         if output.kind == OutputKind::Folder {
-            return self.make_folders(path);
+            return self.make_folders(path).map(|()| Arrival::Plain);
         }
-        self.refuse_second_writer(path, output, &new, seen)?;
+        let arrival = self.compare_with_other_writer(path, output, &new, seen)?;
         let parent = path.parent().unwrap_or(path);
         self.make_folders(parent)?;
         if self.cleaned.insert(parent.to_owned()) {
@@ -248,27 +270,29 @@ impl Download {
         set_time(&arrived, time)?;
         fs::rename(arrived, path)?;
         self.written.insert(path.to_owned(), Written { content: new, origin, is_appended });
-        Ok(())
+        Ok(arrival)
     }
 
     /// Fails if a file would lose the work of another task, which this one has not seen.
-    fn refuse_second_writer(
+    fn compare_with_other_writer(
         &self,
         path: &Path,
         output: &Output,
         new: &Content,
         seen: Option<&Content>,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<Arrival, Obstacle> {
         let Some(other) = self.written.get(path).filter(|other| Some(&other.content) != seen)
         else {
-            return Ok(());
+            return Ok(Arrival::Plain);
         };
         let what = if other.is_appended {
             "appended to it too"
         } else if other.content != *new {
             "written it differently"
+        } else if output.kind == OutputKind::File && client::output_length(output) > 0 {
+            return Ok(Arrival::Repeated);
         } else {
-            return Ok(());
+            return Ok(Arrival::Plain);
         };
         Err(other.conflict(what, output))
     }
@@ -282,8 +306,7 @@ impl Download {
     ) -> Result<(), Obstacle> {
         let in_tree = self.path_in_tree(name);
         let has_changed = match self.trees.find(&self.client, origin.tree, &in_tree)? {
-            // A worker opens the folders of a copy to their owner.
-            Some(sent) => mode != sent.mode && mode != sent.mode | 0o700,
+            Some(sent) => mode != sent.mode && mode != sent.mode | ADDED_FOLDER_MODE,
             None => self.local_path(&in_tree).is_ok_and(|path| self.made.contains(path)),
         };
         if has_changed {
@@ -291,10 +314,11 @@ impl Download {
             self.make_folders(path)?;
             let path = Path::new(".").join(path);
             set_time(&path, time)?;
+            // The task has not seen these bits, so it can only have added to them.
             let special_bits = path.metadata()?.permissions().mode() & !0o777;
             fs::set_permissions(
                 path,
-                Permissions::from_mode(special_bits | u32::from(mode) & 0o777),
+                Permissions::from_mode(special_bits | u32::from(mode) & 0o3777),
             )?;
         }
         Ok(())
@@ -331,6 +355,10 @@ impl Download {
         }
         Ok(())
     }
+}
+
+fn is_cache(output: &Output) -> bool {
+    Path::new(OsStr::from_bytes(&output.name)).iter().any(|part| part == PYTHON_CACHE)
 }
 
 /// Fails unless what lies at a path may go. `harmless` is a content whose replacement loses nothing.

@@ -10,6 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
+use node::pattern::Pattern;
 use terminal::failure::{Context, Failure};
 
 /// The most that is sent without `--allow-large`.
@@ -36,7 +37,7 @@ const LINKS: usize = 40;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Named {
     pub(crate) path: PathBuf,
-    /// True for a word of the command. It brings no folder from elsewhere, as in `cd ..`.
+    /// True for a word of the command. It may be a pattern, and brings no folder above this one, as in `cd ..`.
     pub(crate) is_word: bool,
 }
 
@@ -165,7 +166,12 @@ impl Selection {
     /// Adds a path as it is now.
     pub(crate) fn add(&mut self, named: &Named) -> Result<(), Failure> {
         let folder = self.folder.clone();
-        let Some(real) = self.follow(&folder, &named.path, LINKS)? else { return Ok(()) };
+        let Some(real) = self.follow(&folder, &named.path, LINKS)? else {
+            let matches = if named.is_word { matches_of(&folder, &named.path) } else { Vec::new() };
+            return matches
+                .into_iter()
+                .try_for_each(|path| self.add(&Named { path, is_word: true }));
+        };
         // A venv works only as a whole.
         let program = folder.join(&named.path);
         let venv =
@@ -173,13 +179,15 @@ impl Selection {
         if let Some(venv) = venv.and_then(|venv| venv.canonicalize().ok()) {
             self.walk(&venv)?;
         }
-        if real.is_dir() && (!named.is_word || real.starts_with(&folder)) {
+        if named.is_word && folder.starts_with(&real) {
+            let above =
+                (real != folder).then(|| format!("the rest of {:?} (needs --include)", named.path));
+            self.left_out.extend(above);
+        } else if real.is_dir() {
             self.walk(&real)?;
-            // An archive of such an item would lack them.
-            let inside = self
-                .unnamed
-                .range(real.clone()..)
-                .take_while(|path| !named.is_word && path.starts_with(&real));
+            // A copy or an archive of that folder would lack them.
+            let inside =
+                self.unnamed.range(real.clone()..).take_while(|path| path.starts_with(&real));
             let missing = inside
                 .filter(|path| !self.entries.contains_key(*path) && !path.ends_with(PYTHON_CACHE));
             self.left_out.extend(
@@ -187,6 +195,16 @@ impl Selection {
             );
         }
         Ok(())
+    }
+
+    /// Returns a reason for [`Selection::left_out`] if a path is a link that would lead to less on a worker.
+    pub(crate) fn missing_target(&self, path: &Path) -> Option<String> {
+        self.entries.get(path).filter(|entry| entry.is_symlink())?;
+        let target = path.canonicalize().ok().filter(|target| !is_of_worker(target))?;
+        let is_sent = self.entries.contains_key(&target)
+            && (!target.is_dir() || target.ancestors().any(|above| self.walked.contains(above)));
+        (!is_sent)
+            .then(|| format!("the target of {:?} (needs --include)", relative(path, &self.folder)))
     }
 
     /// Adds each folder and link on a path, and its end. Returns the real path of that.
@@ -268,8 +286,11 @@ impl Selection {
     /// Adds one entry. Returns false if it does not exist, or must not be sent.
     fn insert(&mut self, path: &Path) -> Result<bool, Failure> {
         let Ok(found) = path.symlink_metadata() else { return Ok(false) };
-        let version =
-            |entry: &Metadata| (!entry.is_dir()).then(|| (entry.len(), entry.modified().ok()));
+        // `tar` and `cp -p` set the time of modification, but nobody sets that of the last change.
+        let version = |entry: &Metadata| {
+            let of_file = (entry.len(), entry.ino(), entry.ctime(), entry.ctime_nsec());
+            (entry.mode(), (!entry.is_dir()).then_some(of_file))
+        };
         if self.entries.get(path).is_some_and(|old| version(old) == version(&found)) {
             return Ok(true);
         }
@@ -297,6 +318,40 @@ impl Selection {
             Err(Failure::usage(format!("this would send {what} to the cluster")).hint(hint))
         }
     }
+}
+
+/// Returns the paths that a word such as `../data/*.txt` or `../data/$name` may mean. None of them is hidden.
+fn matches_of(folder: &Path, word: &Path) -> Vec<PathBuf> {
+    let has_any =
+        |part: &OsStr, signs: &[u8]| part.as_bytes().iter().any(|byte| signs.contains(byte));
+    let is_pattern = |part: &OsStr| has_any(part, b"*?[{$");
+    // All that a pattern in this folder matches is sent anyway.
+    if word.iter().next().is_none_or(is_pattern) || !word.iter().any(is_pattern) {
+        return Vec::new();
+    }
+    let mut paths = vec![PathBuf::new()];
+    for part in word {
+        if !is_pattern(part) {
+            paths.iter_mut().for_each(|path| path.push(part));
+            continue;
+        }
+        let text = part.to_string_lossy();
+        // Only the task knows the value of a variable.
+        let known =
+            text.split_once(['$', '{']).map_or(text.to_string(), |(start, _)| format!("{start}*"));
+        let pattern = Pattern::new(&known);
+        let inside = |path: &PathBuf| {
+            let names = fs::read_dir(folder.join(path)).into_iter().flatten().flatten();
+            let names = names.map(|entry| entry.file_name());
+            let matching =
+                names.filter(|name| !is_hidden(name) && pattern.matches(name.as_bytes()));
+            Vec::from_iter(matching.map(|name| path.join(name)))
+        };
+        paths = paths.iter().flat_map(inside).collect();
+    }
+    // A link without a target may have a name that is a pattern itself.
+    paths.retain(|path| folder.join(path).exists() && path != word);
+    paths
 }
 
 /// Returns true if a link to this target means the worker's own file, as that of a venv to its Python.

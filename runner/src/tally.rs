@@ -1,5 +1,7 @@
 //! Counts how the tasks of a run have ended, and says at the end what has gone wrong.
 
+use std::collections::BTreeSet;
+
 use client::internal::Code;
 use remuda::view::plain_text;
 use terminal::failure::Failure;
@@ -21,6 +23,10 @@ pub(crate) struct Tally {
     pub(crate) hidden: Cases,
     /// The tasks that have deleted files in their mirror.
     pub(crate) deletions: Cases,
+    /// The files that a further task has written with the same content.
+    pub(crate) repeated: Cases,
+    /// The files and streams that name the mirror on a worker.
+    pub(crate) worker_paths: Cases,
 }
 
 #[derive(Default)]
@@ -33,6 +39,13 @@ impl Cases {
     pub(crate) fn add(&mut self, text: String) {
         self.count += 1;
         self.first.extend((self.first.len() < NAMED).then_some(text));
+    }
+
+    /// Returns the different cases among the first ones.
+    fn names(&self) -> Option<String> {
+        let different = BTreeSet::from_iter(self.first.iter().map(String::as_str));
+        let rest = if different.len() == NAMED { ", …" } else { "" };
+        (self.count > 0).then(|| Vec::from_iter(different).join(", ") + rest)
     }
 
     fn under(&self, heading: &str) -> Option<String> {
@@ -67,6 +80,24 @@ impl Tally {
                 format!(
                     "{} of the tasks deleted files, such as {names}; nothing is deleted here",
                     self.deletions.count
+                )
+            }),
+        );
+        output::notes(
+            Code::EqualFiles,
+            self.repeated.names().map(|names| {
+                format!(
+                    "several tasks wrote {names} with the same content, which is here once; \
+                     tasks that append or count need a file each"
+                )
+            }),
+        );
+        output::notes(
+            Code::WorkerPaths,
+            self.worker_paths.names().map(|names| {
+                format!(
+                    "a path of the worker, as from $PWD or realpath, stands in {names}; \
+                     it leads nowhere here, but a relative path does"
                 )
             }),
         );

@@ -56,8 +56,12 @@ impl Upload {
                 self.selection.refresh(is_result)?;
             }
             named.iter().try_for_each(|named| self.selection.add(named))?;
-            self.selection.forget_walks();
             let unsent = std::mem::take(&mut self.selection.unsent);
+            let targets = Vec::from_iter(
+                unsent.iter().filter_map(|path| self.selection.missing_target(path)),
+            );
+            self.selection.left_out.extend(targets);
+            self.selection.forget_walks();
             try_count += 1;
             let has_vanished = |path: &PathBuf| path.symlink_metadata().is_err();
             match self.send(&unsent, client) {

@@ -89,6 +89,10 @@ catalogue! {
         DeletedFiles = "deleted_files",
         /// Hidden files of `remuda run` stay in the cluster.
         HiddenFiles = "hidden_files",
+        /// Several tasks of `remuda run` have written a file with the same content, which comes home once.
+        EqualFiles = "equal_files",
+        /// A result of `remuda run` contains the path of a worker's folder.
+        WorkerPaths = "worker_paths",
     }
     Limits "Limits and options" {
         /// A memory limit probably lacks its unit.

@@ -98,7 +98,12 @@ impl EventLoop<'_> {
     /// Returns false if a file cannot be written.
     fn fetch(&mut self, outputs: &[Output], origin: Origin) -> Result<bool, Failure> {
         let Kind::Mirrored { download, .. } = &mut self.site.kind else { return Ok(false) };
-        let Fetched { deleted, obstacles } = download.fetch(outputs, origin).or_fail()?;
+        let Fetched { deleted, repeated, with_worker_path, obstacles } =
+            download.fetch(outputs, origin).or_fail()?;
+        repeated.iter().for_each(|name| self.tally.repeated.add(format!("{:?}", shown(name))));
+        with_worker_path
+            .iter()
+            .for_each(|name| self.tally.worker_paths.add(format!("{:?}", shown(name))));
         if !deleted.is_empty() {
             self.tally
                 .deletions

@@ -118,6 +118,12 @@ impl Mirror {
             .into_encoded_bytes()
     }
 
+    /// Returns the end of the root's path, from the attempt's own folder on. Links may lead to that folder.
+    pub(super) fn root_ending(&self) -> Vec<u8> {
+        let before = self.root.iter().count().saturating_sub(2);
+        PathBuf::from_iter(self.root.iter().skip(before)).into_os_string().into_encoded_bytes()
+    }
+
     /// Keeps a copy for another task. The outputs must be stored, and no process of the task be left.
     pub(super) fn recycle(self, spares: &SpareCopies, cancel: &Cancel) {
         if let Way::Copy(mut copy) = self.way

@@ -18,6 +18,7 @@ use node::clock::Clock;
 use node::descriptors::path_of;
 use parking_lot::{Mutex, MutexGuard};
 use proto::ids::FileId;
+use proto::mirror::ADDED_FOLDER_MODE;
 use proto::time::{Duration, Instant};
 use proto::tree::{Folder, Node};
 use rustix::fs::{AtFlags, FileType, OFlags, statat};
@@ -245,7 +246,7 @@ impl MirrorCopy {
             fs::create_dir(to)?;
             let inner = open_folder(folder, name)?;
             self.fill(&inner, &path.join(name), original, cancel)?;
-            finish(inner.into(), mode | OWN_FOLDER)?;
+            finish(inner.into(), mode | u32::from(ADDED_FOLDER_MODE))?;
         } else {
             let mut copy = File::create_new(to)?;
             io::copy(&mut File::open(from)?, &mut copy)?;

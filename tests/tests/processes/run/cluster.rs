@@ -77,6 +77,19 @@ fn only_what_is_meant_travels() {
 }
 
 #[test]
+fn folders_and_patterns_that_the_command_names_travel_and_missing_targets_are_named() {
+    prints(
+        "auto",
+        r#"mkdir ../data ../more d z; touch ../data/{a.txt,b.log} ../more/{c.txt,e.log,.f.txt} ../target z/.zarray
+        ln -s ../../target d/link
+        run 'find ../data -type f | sort; for f in ../more/*.txt; do ls -A $(dirname $f); done; :' ::: 1
+        run 'cp -r z {}' ::: copy 2>&1 | grep -o 'not sent.*'"#,
+        "../data/a.txt\n../data/b.log\nc.txt\n\
+         not sent: \"./z/.zarray\" (needs --include), the target of \"./d/link\" (needs --include)\n",
+    );
+}
+
+#[test]
 fn resume_fetches_what_the_cluster_has_done_since_the_run_was_killed() {
     prints(
         "auto",
@@ -101,6 +114,32 @@ fn times_and_modes_come_home() {
 }
 
 #[test]
+fn special_bits_and_closed_folders_are_as_after_a_loop() {
+    for inputs in ["auto", "materialise"] {
+        prints(
+            inputs,
+            r#"umask 022; mkdir team closed; chmod 555 closed
+            run 'stat -c %a closed; chmod u+w closed; chmod g+s team; mkdir -m 1777 {}' ::: open
+            stat -c %a closed team open
+            run 'touch {}; chmod u+s {}' ::: tool 2>&1 | grep -c 'tool: its setuid'"#,
+            "555\n755\n2755\n1777\n1\n",
+        );
+    }
+}
+
+#[test]
+fn a_result_with_a_path_of_the_worker_is_named() {
+    prints(
+        "auto",
+        r#"touch a; named() { grep -o 'stands in .*;' || echo none; }
+        run 'realpath {}' ::: a 2>&1 | named
+        run '(head -c 262100 /dev/zero; pwd) >list; echo {} >plain' ::: a 2>&1 | named
+        run 'pwd >&2; cp list {}' ::: copy 2>&1 | named"#,
+        "stands in \"stdout\";\nstands in \"list\";\nnone\n",
+    );
+}
+
+#[test]
 fn equal_appends_of_two_tasks_are_a_conflict_and_equal_files_are_none() {
     prints(
         "auto",
@@ -108,9 +147,9 @@ fn equal_appends_of_two_tasks_are_a_conflict_and_equal_files_are_none() {
         run 'echo x >>./"new"; sed -i \$ax old; :' ::: 1 2 2>&1 | grep -c 'appended to it too'
         run --resume 'echo x >>./"new"; sed -i \$ax old; :' ::: 1 2 2>&1 | grep -c '/new: '
         run 'echo x >>{}' ::: old 2>&1 >>old | grep -c 'prints into it'
-        run 'echo x >settings; echo x >same; :' ::: 1 2; cat settings same
+        run 'echo x >settings; echo x >same; :' ::: 1 2 2>&1 | grep -o 'wrote .* with'; cat settings same
         run ': --exclude=.env --exclude .env {}; ls -A | xargs' ::: 1"#,
-        "2\n1\n1\nx\nx\nnew old same settings\n",
+        "2\n1\n1\nwrote \"same\", \"settings\" with\nx\nx\nnew old same settings\n",
     );
 }
 
@@ -131,6 +170,16 @@ fn late_items_of_a_pipe_see_the_folder_as_it_is_then() {
         r#"echo old >x1; echo gone >x2
         { echo a; await test -s a; echo new >x1; rm x2; echo more >x3; echo b; } | run 'cat x* >{}'; cat a b | xargs"#,
         "old gone new more\n",
+    );
+}
+
+#[test]
+fn a_late_item_sees_a_change_that_has_kept_size_and_time() {
+    prints(
+        "auto",
+        r#"items() { for text in A B; do echo $text >data; touch -d 2020-01-01 data; echo data; await test -e $text; done; }
+        items | run 'cat {}; touch $(cat {})'"#,
+        "A\nB\n",
     );
 }
 

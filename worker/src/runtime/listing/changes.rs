@@ -1,20 +1,25 @@
 //! Lists the outputs that a task has because it has changed them: in a mirror, or for `--get`.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use memchr::memmem;
 use proto::description::FOR_GET_FOLDER;
 use proto::mirror::{MirrorReport, REPORT_OUTPUT};
 use proto::tree::ModificationTime;
-use rustix::fs::{FileType, OFlags, Stat};
+use rustix::fs::{FileType, Mode, OFlags, Stat, fstat};
 
-use super::{Kind, Listed, Listing, Sources, Visit, permissions};
+use super::{Kind, Listed, Listing, STREAMS, Sources, Visit};
 use crate::runtime::folder::TaskFolder;
 use crate::runtime::inside::open_inside;
 use crate::runtime::mirror::Mirror;
+
+/// The bytes that a search reads at once.
+const SEARCH_BYTES: u64 = 256 << 10;
 
 impl Listing<'_> {
     pub(super) fn add_changes(&mut self, mirror: &Mirror, folder: &TaskFolder) -> io::Result<()> {
@@ -24,11 +29,38 @@ impl Listing<'_> {
         for path in &changes.written {
             self.add_path(&mirror.root, path, mirror.output_name(path))?;
         }
-        let report = self.report.take().unwrap_or_default();
+        let mut report = self.report.take().unwrap_or_default();
+        report.with_worker_path = self.outputs_containing(&mirror.root_ending(), folder)?;
         if report == MirrorReport::default() {
             return Ok(());
         }
         self.add_report(REPORT_OUTPUT, &report.encode(), folder)
+    }
+
+    /// Returns the names of the listed files, and of standard output, in which a text occurs.
+    fn outputs_containing(
+        &mut self,
+        text: &[u8],
+        folder: &TaskFolder,
+    ) -> io::Result<BTreeSet<Vec<u8>>> {
+        let [stdout, _] = STREAMS;
+        let stream = (stdout, self.root(folder.path(), true)?, stdout);
+        let files = self.listed.iter().filter_map(|output| match &output.kind {
+            Kind::File(root, path) => Some((&output.name[..], *root, &path[..])),
+            Kind::Link(_) | Kind::Folder => None,
+        });
+        let mut names = BTreeSet::new();
+        for (name, root, path) in files.chain([stream]) {
+            if self.cancel.is_cancelled() {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            // An output that cannot be read is reported when it is stored.
+            let opened = open_inside(self.roots[root].open.as_fd(), path, OFlags::empty());
+            if opened.and_then(|file| contains(&file.into(), text)).unwrap_or(false) {
+                names.insert(name.to_vec());
+            }
+        }
+        Ok(names)
     }
 
     /// Adds an output that the worker makes.
@@ -53,8 +85,11 @@ impl Listing<'_> {
         let time =
             ModificationTime { seconds: found.st_mtime, nanoseconds: found.st_mtime_nsec as u32 };
         report.times.insert(name.to_vec(), time);
+        let mode = Mode::from_raw_mode(found.st_mode);
         if FileType::from_raw_mode(found.st_mode) == FileType::Directory {
-            report.folder_modes.insert(name.to_vec(), permissions(found.st_mode));
+            report.folder_modes.insert(name.to_vec(), (mode - Mode::SUID).bits() as u16);
+        } else if mode.intersects(Mode::SUID | Mode::SGID) {
+            report.set_id_files.insert(name.to_vec());
         }
     }
 
@@ -102,4 +137,19 @@ impl Listing<'_> {
         )?;
         self.add_folders(folders)
     }
+}
+
+fn contains(file: &File, text: &[u8]) -> io::Result<bool> {
+    if FileType::from_raw_mode(fstat(file)?.st_mode) != FileType::RegularFile {
+        return Ok(false);
+    }
+    let mut window = Vec::new();
+    while file.take(SEARCH_BYTES).read_to_end(&mut window)? > 0 {
+        if memmem::find(&window, text).is_some() {
+            return Ok(true);
+        }
+        // The text may begin in this piece and end in the next.
+        window.drain(..window.len().saturating_sub(text.len()));
+    }
+    Ok(false)
 }
