@@ -25,6 +25,7 @@ mod status;
 mod step;
 mod submit;
 mod table;
+mod unseen;
 
 pub use self::keys::schema;
 pub use self::project::Project;

@@ -6,5 +6,5 @@
 mod own_worker;
 mod servers;
 
-pub use self::own_worker::{FLOW_LABEL, OwnWorker, WORKER_ENTRY, worker_main};
-pub use self::servers::{SERVERS_ENTRY, Servers, servers_main};
+pub use self::own_worker::{OwnWorker, WORKER_ENTRY, worker_main};
+pub use self::servers::{SERVERS_ENTRY, Servers, WORKER_PREFIX, servers_main};

@@ -8,6 +8,10 @@ use crate::shell::{self, Place, Quoting, Reader};
 
 const FOREIGN_HEADS: [&str; 7] = ["input", "output", "var", "param", "wildcard", "config", "env"];
 
+/// The words that programs such as awk and R understand alone in braces.
+const STATEMENTS: &str = "print printf next nextfile exit getline break continue return last redo die \
+    say chomp chop shift undef defined length lc uc nil null true false True False None NULL TRUE FALSE NA";
+
 /// Values by the names of their placeholders.
 pub type Values = BTreeMap<String, String>;
 
@@ -98,6 +102,8 @@ fn capture_rest(pattern: &str, path: &str, values: &mut Values) -> bool {
 #[derive(Debug)]
 pub struct Slot<'a> {
     pub name: &'a str,
+    /// The whole word of the command.
+    word: &'a str,
     range: Range<usize>,
     place: Place,
     /// True as in curl's `%{url}`, or in `\p{L}` and `\section{One}`.
@@ -108,9 +114,13 @@ impl Slot<'_> {
     /// Returns false if the braces may belong to a program, as in `awk '{print}'`.
     #[must_use]
     pub fn is_surely_meant(&self) -> bool {
-        let is_code = self.place.interpreter.is_some()
-            || self.place.is(Quoting::Single) && self.follows_sigil
-            || self.place.is(Quoting::Unknown);
+        let is_in_code = self.place.interpreter.is_some() || self.place.is(Quoting::Unknown);
+        let is_code = is_in_code
+            && (self.follows_sigil
+                || self.is_statement()
+                || self.is_key()
+                || self.is_in_f_string())
+            || self.place.is(Quoting::Single) && self.follows_sigil;
         let is_word = self.name.starts_with(char::is_alphabetic)
             && !self.name.contains("..")
             && self.name.chars().all(|letter| letter.is_alphanumeric() || "_-.".contains(letter));
@@ -122,6 +132,54 @@ impl Slot<'_> {
         (is_word || is_foreign) && !is_code
             || ["input:", "inputs:", "var:"].iter().any(|start| self.name.starts_with(start))
     }
+
+    /// Returns true if the code around it uses this name for something of its own.
+    #[must_use]
+    pub fn is_name_of_code(&self) -> bool {
+        let rest = self.word.replace(&self.word[self.range.clone()], " ");
+        let is_mentioned = rest.split(|letter| !is_of_name(letter)).any(|word| word == self.name);
+        // As in R's `function(x) {x}`.
+        let is_body =
+            self.word[..self.range.start].trim_end().ends_with(&format!("({})", self.name));
+        self.is_key() || is_body || self.is_in_f_string() && is_mentioned
+    }
+
+    fn is_statement(&self) -> bool {
+        let after = &self.word[self.range.end..];
+        let is_of_sed = self.place.interpreter.as_deref() == Some("sed")
+            && self.name.len() == 1
+            && after.chars().next().is_none_or(|letter| ";'\" \n".contains(letter));
+        is_of_sed || STATEMENTS.split(' ').any(|word| word == self.name)
+    }
+
+    /// True as in `$count{total}`, `$row->{name}`, `qw{one}` and Ruby's `"#{name}"`.
+    fn is_key(&self) -> bool {
+        let before = &self.word[..self.range.start];
+        let name_start = before.trim_end_matches(is_of_name).len();
+        let (sigil, name) = before.split_at(name_start);
+        match self.place.interpreter.as_deref() {
+            Some("perl") => {
+                let is_variable = !name.is_empty() && sigil.ends_with(['$', '@']);
+                is_variable || before.ends_with("->") || ["q", "qq", "qw", "qr"].contains(&name)
+            }
+            Some("ruby") => before.ends_with('#'),
+            _ => false,
+        }
+    }
+
+    /// There Python itself fails on a name that it does not know.
+    fn is_in_f_string(&self) -> bool {
+        let before = &self.word[..self.range.start];
+        ['"', '\''].into_iter().filter_map(|quote| before.rsplit_once(quote)).any(|(start, _)| {
+            let start = start.trim_end_matches(['"', '\'', '\\']);
+            let prefix = &start[start.trim_end_matches(is_of_name).len()..];
+            ["f", "rf", "fr"].contains(&prefix) && !start.ends_with("-f")
+        })
+    }
+}
+
+fn is_of_name(letter: char) -> bool {
+    letter.is_alphanumeric() || letter == '_'
 }
 
 /// Returns the placeholders in the word at `position`.
@@ -141,7 +199,7 @@ pub fn slots(words: &[String], position: usize) -> Vec<Slot<'_>> {
         let before = &word[..range.start];
         let follows_sigil = before.ends_with(['%', '@', '{'])
             || before.trim_end_matches(char::is_alphabetic).ends_with('\\');
-        Slot { name, range, place, follows_sigil }
+        Slot { name, word, range, place, follows_sigil }
     });
     slots.filter(|slot| !slot.place.is(Quoting::Inert)).collect()
 }
@@ -196,6 +254,34 @@ mod tests {
         assert_eq!(found("{a}/{a}.txt", "x/x.txt").unwrap(), "x");
         assert_eq!(found("{a}/{a}.txt", "x/y.txt"), None);
         assert_eq!(found("{a}.txt", ".txt"), None);
+    }
+
+    #[test]
+    fn a_name_in_code_is_a_placeholder_unless_the_syntax_there_has_braces() {
+        let is_meant = |text: &str| {
+            let words = ["bash", "-c", text].map(String::from);
+            slots(&words, 2).iter().any(Slot::is_surely_meant)
+        };
+        for text in [
+            r#"awk '$1 == "{sampel}"' sample"#,
+            r#"python3 -c 'open("out{sampel}.txt"); print("{sampel}")'"#,
+            r#"python3 -c 'print(f"a"); lane = "{lane}"'"#,
+            r#"perl -pe 's/^/chr{lane}/'"#,
+            "sed 's/1/{n}/'",
+            r#"Rscript -e 'read.csv("{input[0]}")'"#,
+            "python3 <<END\nprint({threads})\nEND",
+        ] {
+            assert!(is_meant(text), "{text}");
+        }
+        for text in [
+            "awk '/^#/{next} {print}'",
+            r#"python3 -c 'import sys; size = 1; print(f"{size} {sys.argv}")'"#,
+            "perl -e 'print map {lc} $ENV{HOME}, $row->{name}'",
+            "sed -n '/x/{p}'",
+            "cat <<END\n\\begin{document}\nEND",
+        ] {
+            assert!(!is_meant(text), "{text}");
+        }
     }
 
     #[test]

@@ -6,7 +6,8 @@ mod report;
 use std::path::Path;
 
 use launch::dev::core_count;
-use launch::private::{FLOW_LABEL, OwnWorker, Servers};
+use launch::private::{OwnWorker, Servers, WORKER_PREFIX};
+use proto::description::LOCAL_RUN_LABEL;
 use remuda::blocking::Cluster;
 use remuda::flags::{ClusterArgs, FlowArgs, Submit};
 use remuda::flows::{CheckedFlow, Project};
@@ -57,8 +58,11 @@ pub fn submit(path: &Path, limits: &Limits, flags: &Submit) -> Result<(), Failur
 pub(crate) fn run(path: &Path, flags: &Run) -> Result<(), Failure> {
     let named = cluster_name(flags.cluster.clone());
     let mut limits = flags.limits.clone();
+    let random = node::random::bits().context(|| "draw a name".into())?;
+    let name = format!("{WORKER_PREFIX}{:012x}", random as u64 >> 16);
     match (&named, flags.jobs) {
-        (None, _) => _ = limits.resource(FLOW_LABEL, 1),
+        // The worker of another run has the variables of another shell, and ends with that run.
+        (None, _) => _ = limits.resource(format!("{LOCAL_RUN_LABEL}{name}"), 1),
         (Some(_), Some(most)) => {
             _ = limits.at_most_named(Project::of_file(path)?.limit_name(), most.into())
         }
@@ -82,11 +86,9 @@ pub(crate) fn run(path: &Path, flags: &Run) -> Result<(), Failure> {
     let mut last = LastRun::submit(flow, path, cluster, servers)?;
     // Before the submission, it would begin tasks of an earlier run that are about to be cancelled.
     if let Some(servers) = &last.servers {
-        let name = format!(
-            "run-{:012x}",
-            node::random::bits().context(|| "draw a name".into())? as u64 >> 16
-        );
-        last.worker = Some(OwnWorker::start(servers, &name, slot_count, cpu_milli, Vec::new())?);
+        let kept = last.labels()?;
+        last.worker =
+            Some(OwnWorker::start(servers, &name, kept, slot_count, cpu_milli, Vec::new())?);
     }
     last.finish(true)
 }

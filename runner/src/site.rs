@@ -151,7 +151,8 @@ impl<'a> Site<'a> {
         };
         let slot_count = most_tasks.unwrap_or(core_count());
         let servers = Servers::join()?;
-        let worker = OwnWorker::start(&servers, &run_name, slot_count, cpu_milli, inherited)?;
+        let worker =
+            OwnWorker::start(&servers, &run_name, [].into(), slot_count, cpu_milli, inherited)?;
         limits.resource(format!("{LOCAL_RUN_LABEL}{run_name}"), 1);
         Ok(Site {
             flags,

@@ -33,6 +33,8 @@ struct Written {
     contents: Vec<FileId>,
     /// Set if it had the only one of those in this state.
     stamp: Option<Stamp>,
+    /// The mode of the output that it was last.
+    mode: Option<u16>,
 }
 
 struct Fetch<'a> {
@@ -40,6 +42,7 @@ struct Fetch<'a> {
     folder: &'a Path,
     /// By their paths from that folder.
     wanted: BTreeMap<Vec<u8>, Output>,
+    empty_folders: Vec<Vec<u8>>,
     record: BTreeMap<Vec<u8>, Written>,
     /// None of them keeps the other files from being fetched.
     problems: Vec<String>,
@@ -122,6 +125,7 @@ impl FlowRun {
             client,
             folder: &self.project.folder,
             wanted: BTreeMap::new(),
+            empty_folders: Vec::new(),
             record,
             problems: Vec::new(),
         };
@@ -228,6 +232,8 @@ impl Fetch<'_> {
                             "{} lacks its middle, or is a link whose target was not kept",
                             shown(&path)
                         ));
+                    } else if output.kind == OutputKind::Folder {
+                        self.empty_folders.push(path);
                     } else if output.kind == OutputKind::File
                         && self.wanted.insert(path.clone(), output).is_some()
                     {
@@ -252,8 +258,10 @@ impl Fetch<'_> {
                     Some(stamp) if stamp == stamp_of(&found) => written.contents.first().copied(),
                     _ => Some(local_id(&path)?),
                 };
-                if content == Some(wanted) {
-                    *written = Written { contents: vec![wanted], stamp: Some(stamp_of(&found)) };
+                let mode = Some(output.mode);
+                if content == Some(wanted) && written.mode.or(mode) == mode {
+                    *written =
+                        Written { contents: vec![wanted], stamp: Some(stamp_of(&found)), mode };
                     continue;
                 }
                 let is_fetched = content.is_some_and(|content| written.contents.contains(&content));
@@ -270,19 +278,28 @@ impl Fetch<'_> {
     }
 
     fn write(&mut self, missing: &[Vec<u8>]) -> Result<()> {
+        let make = |folder: &Path| {
+            std::fs::create_dir_all(folder)
+                .map_err(|error| Error::cannot(format!("make {}", folder.display()), &error))
+        };
+        self.empty_folders
+            .iter()
+            .try_for_each(|key| make(&self.folder.join(OsStr::from_bytes(key))))?;
         let mut folders = BTreeSet::<PathBuf>::new();
         for key in missing {
             let path = self.folder.join(OsStr::from_bytes(key));
             let folder = path.with_file_name("");
             if folders.insert(folder.clone()) {
-                std::fs::create_dir_all(&folder)
-                    .map_err(|error| Error::cannot(format!("make {}", folder.display()), &error))?;
+                make(&folder)?;
                 _ = client::remove_leftovers(&folder);
             }
             let output = &self.wanted[key];
             self.client.get_output(output, &path, &mut |_| {})?;
             let stamp = path.symlink_metadata().ok().map(|found| stamp_of(&found));
-            self.record.insert(key.clone(), Written { contents: vec![content_id(output)?], stamp });
+            self.record.insert(
+                key.clone(),
+                Written { contents: vec![content_id(output)?], stamp, mode: Some(output.mode) },
+            );
         }
         Ok(())
     }

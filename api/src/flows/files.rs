@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use client::internal::Code;
 use client::{Client, RowFile};
+use node::text::first_few;
 use proto::flow::{StoredFile, index_paths};
 use proto::name::Pointer;
 
+use super::step::{InputSource, Step};
 use crate::blocking::Cluster;
 use crate::error::{Error, Result};
 use crate::remote::{Location, Transfers, Watcher};
@@ -54,6 +57,17 @@ impl NamedFiles {
         };
         self.cells.insert(text.to_owned(), cells);
         Ok(())
+    }
+
+    /// Returns the local files that all tasks of a step get.
+    pub(super) fn shared_by(&self, step: &Step) -> Vec<&Path> {
+        let first_cells = step.inputs.iter().filter_map(|input| match &input.source {
+            InputSource::File(text) => self.cells.get(text)?.first(),
+            InputSource::Step(_) => None,
+        });
+        first_cells
+            .filter_map(|cell| if let Cell::Local(path) = cell { Some(&**path) } else { None })
+            .collect()
     }
 
     fn indexes_of(&mut self, path: &Path) -> Vec<PathBuf> {
@@ -103,6 +117,15 @@ impl NamedFiles {
         }
         let (all, notes) =
             client.put_each(files, &mut |so_far| watcher.stored(Transferred::of_folder(so_far)))?;
+        let outdated =
+            Vec::from_iter(self.cells.values().flat_map(|cells| outdated_indexes(cells)));
+        if !outdated.is_empty() {
+            let text = format!(
+                "these indexes are older than their files, which tasks cannot see: {}",
+                first_few(outdated)
+            );
+            watcher.note(Code::Upload, &text);
+        }
         notes.iter().take(10).for_each(|text| watcher.note(Code::Upload, text));
         for (_, file) in cells().zip(&all).filter(|(cell, _)| matches!(cell, Cell::Stored(_))) {
             // Its name may be removed before a job has it.
@@ -117,4 +140,15 @@ impl NamedFiles {
             .map(|(text, cells)| (text.clone(), all.by_ref().take(cells.len()).collect()))
             .collect())
     }
+}
+
+/// Compares whole seconds, as samtools does.
+fn outdated_indexes(cells: &[Cell]) -> Vec<String> {
+    let [Cell::Local(file), indexes @ ..] = cells else { return Vec::new() };
+    let time_of = |path: &Path| path.metadata().map_or(0, |found| found.mtime());
+    let outdated = indexes.iter().filter_map(|index| match index {
+        Cell::Local(index) if time_of(index) < time_of(file) => Some(index.display().to_string()),
+        _ => None,
+    });
+    outdated.collect()
 }

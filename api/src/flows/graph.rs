@@ -5,6 +5,7 @@ use std::path::{Component, Path};
 use std::sync::Arc;
 
 use client::Notes;
+use client::internal::Code;
 use node::placeholders::{Slot, fill, names, slots};
 use proto::flow::{INPUTS_FOLDER, InputKind, InputRule};
 
@@ -13,6 +14,7 @@ use super::rows;
 use super::spec::{StepSpec, tidy};
 use super::step::{Get, InputSource, Step, StepInput, StepSource, may_overlap};
 use super::table::{Column, Condition, Join, Role, Table, Wanted};
+use super::unseen;
 use crate::error::{Error, Result};
 use crate::file_rows::FILE_INPUT;
 use crate::local::home::with_home;
@@ -292,6 +294,14 @@ impl Graph {
                     || reference.pattern.contains(['*', '?']);
                 InputSource::Step(source)
             }
+            None if text.contains('*') && !node::text::is_url(text.as_bytes()) => {
+                return Err(Error::invalid(format!(
+                    "{text} is a pattern, but an input takes one path"
+                ))
+                .with_hint(
+                    "name the folder, or make a row of each file with each-file and group-by",
+                ));
+            }
             None => {
                 for name in names(text).filter(|name| step.base.position(name).is_none()) {
                     step.table.require(name)?;
@@ -337,11 +347,14 @@ impl Graph {
             |table: &Table| table.positions(Role::Key).any(|column| of_sheet(table, column));
         let is_related =
             conditions.iter().any(|condition| of_sheet(&other.table, condition.column));
-        if reference.columns.is_none()
-            && !is_related
-            && has_sheet(&step.table)
-            && has_sheet(&other.table)
-        {
+        let has_foreign_namesake = step.table.positions(Role::Key).any(|column| {
+            let own = &step.table.columns[column];
+            other.table.position(&own.name).is_some_and(|namesake| {
+                other.table.columns[namesake].origin.is_empty() != own.origin.is_empty()
+            })
+        });
+        let are_unrelated = !is_related && has_sheet(&step.table) && has_sheet(&other.table);
+        if reference.columns.is_none() && (are_unrelated || has_foreign_namesake) {
             let name = reference.step;
             return Err(Error::invalid(format!("the rows of {name} have another origin than those of this step"))
                 .with_hint(format!("say which belong together: job:{name}[COLUMN], job:{name}[COLUMN={{OWN}}], or job:{name}[] for all")));
@@ -389,7 +402,7 @@ impl Graph {
     }
 
     /// Adds the files of `include`, and the project's scripts that the command names.
-    fn add_included(&self, step: &mut Step) -> Result<()> {
+    fn add_included(&mut self, step: &mut Step) -> Result<()> {
         let is_inside = |path: &str| {
             let is_own = Path::new(path).starts_with(INPUTS_FOLDER)
                 || Path::new(path).starts_with("outputs");
@@ -406,10 +419,16 @@ impl Graph {
                 .wrong("include", format!("{path:?} cannot keep its path in a task's folder"))
                 .with_hint("make it an input"));
         }
-        let words = step.spec.words[1..]
-            .iter()
-            .flat_map(|word| word.split(|letter| " \t\n;&|()<>'\"=`".contains(letter)));
-        for word in words {
+        for word in unseen::words_of(step).chain([step.spec.words[0].as_str()]) {
+            // Its content must count for reuse.
+            let on_path = unseen::script_on_path(&self.flow.folder, word);
+            paths.extend(
+                on_path
+                    .and_then(|path| path.to_str().map(String::from))
+                    .filter(|path| is_inside(path)),
+            );
+        }
+        for word in unseen::words_of(step) {
             let word = &fill(word, |name| self.flow.variables.get(name).cloned());
             let path = tidy(word);
             let ending = path.rsplit_once('.').map_or("", |(_, ending)| ending);
@@ -432,6 +451,8 @@ impl Graph {
                 source: InputSource::File(path.clone()),
             });
         }
+        self.notes.push(Code::UnseenFile, unseen::unsent_files(step, &self.flow.folder, &paths));
+        self.notes.push(Code::UnseenFile, unseen::make_without_times(step));
         Ok(())
     }
 
@@ -447,7 +468,7 @@ impl Graph {
                 None => Err(Error::invalid(format!("{{{name}}} names no input of the step"))),
             },
             _ => step.table.require(name).map(drop).map_err(|error| {
-                error.with_hint("an input is {input:NAME}, a variable {var:NAME}, and a brace that is text \\{ outside of quotes")
+                error.with_hint("an input is {input:NAME}, a variable {var:NAME}, and a brace that is text \\{ outside of quotes; in a program's code, write { NAME }")
             }),
         }
         };
@@ -459,8 +480,19 @@ impl Graph {
             slot.is_surely_meant() || has_suffix
         };
         for position in 1..spec.words.len() {
-            for slot in slots(&spec.words, position).into_iter().filter(is_meant) {
-                let located = |error| spec.keys.locate(spec.command_key(), error);
+            let located = |error| spec.keys.locate(spec.command_key(), error);
+            let all = slots(&spec.words, position);
+            let is_ambiguous =
+                |slot: &&Slot<'_>| step.has_column(slot.name) && slot.is_name_of_code();
+            if let Some(Slot { name, .. }) = all.iter().find(is_ambiguous) {
+                let text =
+                    format!("{{{name}}} may mean the column, or a name of the code around it");
+                let hint = format!(
+                    "write {{ {name} }} for the code's own; pass the column as an argument"
+                );
+                return Err(located(Error::invalid(text).with_hint(hint)));
+            }
+            for slot in all.into_iter().filter(is_meant) {
                 check(slot.name).map_err(located)?;
                 let mut inner =
                     self.flow.variables.get(slot.name).into_iter().flat_map(|text| names(text));
@@ -471,6 +503,25 @@ impl Graph {
                     ));
                 }
             }
+        }
+        let text = spec.words.join(" ");
+        let uses_item =
+            ["file", "input:file", "path", "line"].iter().any(|name| step.used.contains(*name));
+        let has_items = spec.keys.has("each-file") || spec.keys.has("each-line");
+        if has_items
+            && !uses_item
+            && let Some(form) =
+                ["{}", "{.}", "{/}", "{//}", "{/.}"].iter().find(|form| text.contains(**form))
+        {
+            return Err(spec
+                .keys
+                .wrong(
+                    spec.command_key(),
+                    format!("unlike `remuda run`, a flow does not replace {form}"),
+                )
+                .with_hint(
+                    "write {file}, {name} or {stem} for each-file, and {line} for each-line",
+                ));
         }
         for name in spec.all_outputs().flat_map(|pattern| names(pattern)) {
             check(name).map_err(|error| spec.keys.locate("output", error))?;
@@ -586,6 +637,7 @@ fn read_get(step: &Step, text: &str) -> Result<Get> {
     if path.is_empty() || node::text::is_url(path.as_bytes()) {
         return Err(Error::invalid(format!("{text:?} has no local path")));
     }
+    step.check_may_make(&tidy(pattern))?;
     let is_optional = if pattern.is_empty() {
         !step.spec.optional_outputs.is_empty()
     } else {

@@ -1,7 +1,9 @@
 //! Tells a flow's folder from its copies, and holds what only this machine knows about the flow.
 
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -49,15 +51,38 @@ impl Identity {
 impl Project {
     /// Finds the project of a flow's file. A new folder or a copy gets an identity of its own.
     pub fn of_file(path: &Path) -> Result<Project> {
-        Project::open(&folder_of(path), read_name(path)?)
-    }
-
-    pub(super) fn open(folder: &Path, flow: String) -> Result<Project> {
+        let flow = read_name(path)?;
+        let folder = folder_of(path);
         let failed =
             |error| Error::cannot(format!("use {}", folder.join(STATE_FOLDER).display()), &error);
-        let folder = Path::new(".").join(folder).canonicalize().map_err(failed)?;
+        let folder = Path::new(".").join(&folder).canonicalize().map_err(failed)?;
         let id = identify(&folder.join(STATE_FOLDER)).map_err(failed)?;
-        Ok(Project { flow, folder, id })
+        let project = Project { flow, folder, id };
+        project.claim(path.file_name().unwrap_or_default())?;
+        Ok(project)
+    }
+
+    /// Fails if another file of the folder has this flow. Each would end the other's run, and show its results.
+    fn claim(&self, file: &OsStr) -> Result<()> {
+        let record = self.state_file("file");
+        let other = OsString::from_vec(fs::read(&record).unwrap_or_default());
+        if other == file {
+            return Ok(());
+        }
+        let [own_path, other_path] = [file, &other].map(|name| self.folder.join(name));
+        let is_same_file = own_path.canonicalize().ok() == other_path.canonicalize().ok();
+        if !is_same_file && read_name(&other_path).is_ok_and(|name| name == self.flow) {
+            let other = other.display();
+            return Err(Error::invalid(format!(
+                "{other} in this folder is the flow {:?} too",
+                self.flow
+            ))
+            .with_hint(format!(
+                "give this flow another name, or remove {other} to take over its results"
+            )));
+        }
+        fs::write(&record, file.as_encoded_bytes())
+            .map_err(|error| Error::cannot(format!("write {}", record.display()), &error))
     }
 
     /// Returns the stored name that has its runs.

@@ -98,7 +98,7 @@ impl Step {
             || any_fits(&self.spec.optional_outputs) && !any_fits(&self.spec.outputs)
     }
 
-    /// Fails for a pattern that fits no output. As an optional input, it would always be absent.
+    /// Fails for a pattern that fits no output. Its file would be deleted with the task's folder.
     pub(super) fn check_may_make(&self, pattern: &str) -> Result<()> {
         let mut outputs = self.spec.all_outputs().map(String::as_str).chain(["stdout", "stderr"]);
         if !self.spec.is_on
@@ -108,7 +108,7 @@ impl Step {
             return Ok(());
         }
         Err(Error::invalid(format!("{} has no output {pattern:?}", self.spec.name))
-            .with_hint("correct the pattern, or add it to that step's optional-output"))
+            .with_hint("correct the pattern, or add it to that step's output or optional-output"))
     }
 }
 

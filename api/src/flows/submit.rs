@@ -86,7 +86,7 @@ impl CheckedFlow {
     /// Reads the file and its sheets, and looks for every local input.
     pub fn of(file: &FlowFile) -> Result<CheckedFlow> {
         let graph = Graph::of(FlowSpec::read(file)?)?;
-        let project = Project::open(&graph.flow.folder, graph.flow.name.clone())?;
+        let project = Project::of_file(&file.path)?;
         let parts = Parts::of(&graph, &Headers::new());
         let mut files = NamedFiles::default();
         let mut templates = BTreeMap::new();
@@ -171,13 +171,12 @@ impl CheckedFlow {
             });
             match sent {
                 Ok(Some(steps)) => {
-                    for (template, _) in
-                        self.templates.values().zip(&steps).filter(|(_, step)| step.reused > 0)
+                    for ((position, template), _) in
+                        self.templates.iter().zip(&steps).filter(|(_, step)| step.reused > 0)
                     {
-                        template
-                            .draft
-                            .caveat()
-                            .inspect(|text| watcher.note(Code::NotCompared, text));
+                        let shared = self.files.shared_by(&self.graph.steps[*position]);
+                        let caveat = template.draft.caveat_with(&shared);
+                        caveat.inspect(|text| watcher.note(Code::NotCompared, text));
                     }
                     return Ok((FlowRun::last_of(cluster, &self.project, history)?, steps));
                 }

@@ -21,6 +21,9 @@ use crate::files::source::plan_file;
 const SCRIPT_EXTENSIONS: [&str; 11] =
     ["py", "sh", "bash", "R", "r", "pl", "pm", "rb", "jl", "js", "awk"];
 
+const SETTINGS_EXTENSIONS: [&str; 8] =
+    ["yaml", "yml", "json", "toml", "ini", "cfg", "conf", "config"];
+
 /// The files in these folders differ from machine to machine.
 const OF_THE_SYSTEM: [&str; 8] = ["/usr", "/bin", "/sbin", "/lib", "/etc", "/dev", "/proc", "/sys"];
 
@@ -78,10 +81,17 @@ impl NamedFiles {
         all
     }
 
-    /// Adds the paths that a local script names, although the job carries that script itself.
+    /// Adds the paths that a local script or file of settings names, although the job carries that file itself.
     pub(crate) fn add_carried(&mut self, path: &Path) {
+        let has_settings =
+            path.extension().is_some_and(|it| SETTINGS_EXTENSIONS.iter().any(|known| it == *known));
         if is_script(path) && self.read.insert(path.to_owned()) {
             self.add_script(&start_of(path, SCRIPT_BYTES));
+        } else if has_settings && self.read.insert(path.to_owned()) {
+            // Programs among them do not count, or jobs of earlier releases would no longer be found.
+            let mut found = NamedFiles::default();
+            found.add_words(&start_of(path, SCRIPT_BYTES));
+            self.outside.extend(found.outside);
         }
     }
 

@@ -28,6 +28,8 @@ use crate::reuse::ReuseBy;
 /// and the limits.
 const OPTIONS_BYTES: usize = 3_000;
 
+const MAKEFILES: [&str; 3] = ["Makefile", "makefile", "GNUmakefile"];
+
 const PARTS: &str = "REMUDA_PARTS";
 
 /// A memory limit below this is probably a number of megabytes, as in Slurm.
@@ -149,9 +151,14 @@ impl Extras {
             true => Links::FollowOutside,
             false => Links::FollowAll,
         };
+        let is_workdir = input.name == WORKDIR_INPUT;
+        // With one time for all files, make would keep an outdated target. Other folders stay equal after a `touch`.
+        let has_makefile = |folder: &Path| MAKEFILES.iter().any(|name| folder.join(name).is_file());
         FolderOptions {
             links,
-            skips_clusters: input.name == WORKDIR_INPUT,
+            skips_clusters: is_workdir,
+            keeps_times: is_workdir
+                && matches!(&input.from, InputFrom::Local(folder) if has_makefile(folder)),
             ..FolderOptions::default()
         }
     }
@@ -288,7 +295,15 @@ impl CheckedDraft {
     /// Returns a note on what tasks read outside the job, for a user who gets old results.
     #[must_use]
     pub fn caveat(&self) -> Option<String> {
+        self.caveat_with(&[])
+    }
+
+    /// Works like [`CheckedDraft::caveat`], for tasks that also get these local files in another way.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn caveat_with(&self, carried: &[&Path]) -> Option<String> {
         let mut named = self.named_files.clone()?;
+        carried.iter().for_each(|path| named.add_carried(path));
         if let Work::Command { arguments, .. } = &self.draft.work
             && self.task_count <= ReuseBy::TASKS
         {

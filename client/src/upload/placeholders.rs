@@ -34,7 +34,18 @@ pub(super) fn unfilled(job: &JobDescription, options: &Options, names: &[String]
             "{found} is not replaced in the name of the input {input:?}, only in its path"
         ))
     });
-    in_variables.chain(in_inputs).collect()
+    let has_task = match &job.runtime {
+        Runtime::Command { arguments, .. } => arguments.iter().any(|argument| {
+            let text = String::from_utf8_lossy(argument);
+            node::placeholders::names(&text).any(|name| name == "task")
+        }),
+        _ => false,
+    };
+    let in_arguments = (has_task && !names.iter().any(|name| name.eq_ignore_ascii_case("task")))
+        .then(|| {
+            "{task} is not replaced in the command: write {index}, or $REMUDA_TASK".to_owned()
+        });
+    in_variables.chain(in_inputs).chain(in_arguments).collect()
 }
 
 fn find(text: &str, names: &[String]) -> Option<String> {

@@ -1,5 +1,6 @@
 //! The worker of one run. As the run's child it has that shell's environment and limits, and ends with it.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::File;
 use std::os::unix::process::CommandExt;
@@ -19,9 +20,6 @@ use crate::{child, serve};
 /// The first argument that makes this program such a worker. Its configuration is its standard input.
 pub const WORKER_ENTRY: &str = "--private-worker";
 
-/// The label of the workers for a project's flows. It begins with [`LOCAL_RUN_LABEL`].
-pub const FLOW_LABEL: &str = "remuda.local/flows";
-
 /// Dropping this value stops the worker.
 #[derive(Debug)]
 pub struct OwnWorker {
@@ -32,10 +30,12 @@ pub struct OwnWorker {
 }
 
 impl OwnWorker {
-    /// Starts a worker that has `name` also in its label. The calling thread must outlive it.
+    /// Starts a worker that has `name` also in its label, and the labels of `other_runs`. The calling thread
+    /// must outlive it.
     pub fn start(
         servers: &Servers,
         name: &str,
+        other_runs: BTreeSet<String>,
         slot_count: u32,
         cpu_milli: u32,
         variables: Vec<(String, OsString)>,
@@ -49,11 +49,9 @@ impl OwnWorker {
         let telemetry = socket(".pub");
         let masters = servers.addresses.clone();
         let user = rustix::process::geteuid().as_raw().to_string();
-        // The tasks of a flow have folders of their own, and the worker of any later run may take them.
         let is_for_flows = servers.is_for_flows;
-        let label =
-            if is_for_flows { FLOW_LABEL.to_owned() } else { format!("{LOCAL_RUN_LABEL}{name}") };
-        let labels = toml::Table::from_iter([(label, true.into())]);
+        let labels = other_runs.into_iter().chain([format!("{LOCAL_RUN_LABEL}{name}")]);
+        let labels = toml::Table::from_iter(labels.map(|label| (label, true.into())));
         let inputs = if is_for_flows { "auto" } else { "materialise" };
         let config = toml::toml! {
             [node]

@@ -21,6 +21,9 @@ use crate::flags::{DevFolder, DevStart};
 /// The first argument that makes this program the supervisor.
 pub const SERVERS_ENTRY: &str = "--private-servers";
 
+/// The beginning of the names of the runs' own workers.
+pub const WORKER_PREFIX: &str = "run-";
+
 /// The argument that makes the supervisor keep the data.
 const FOR_FLOWS: &str = "flows";
 
@@ -150,12 +153,14 @@ pub fn servers_main() -> Result<(), Failure> {
     let users =
         open(&folder.with_file_name(USERS)).context(|| "open the lock of the runs".into())?;
     let machines = folder.with_file_name("..");
+    let of_workers = folder.clone();
     let is_for_flows = std::env::args_os().nth(3).is_some_and(|word| word == FOR_FLOWS);
     std::thread::spawn(move || {
         if !is_for_flows {
             remove_abandoned(&machines);
         }
         await_idle(&users, idle_time);
+        remove_workers(&of_workers);
         // New runs wait until this process has ended.
         std::mem::forget(users);
         rustix::process::kill_process(rustix::process::getpid(), Signal::TERM)
@@ -205,6 +210,15 @@ fn await_idle(users: &File, idle_time: Duration) {
             return;
         } else {
             _ = users.unlock();
+        }
+    }
+}
+
+/// Removes the folders and mounts that killed workers have left. No run may be at work.
+fn remove_workers(folder: &Path) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        if entry.file_name().as_bytes().starts_with(WORKER_PREFIX.as_bytes()) {
+            _ = worker::remove_data(&entry.path());
         }
     }
 }

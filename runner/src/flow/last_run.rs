@@ -10,6 +10,7 @@ use launch::private::{OwnWorker, Servers};
 use node::clock::Clock;
 use node::stop::Stop;
 use node::text::quoted;
+use proto::description::LOCAL_RUN_LABEL;
 use proto::ids::JobId;
 use proto::status::RingAction;
 use proto::time::Duration;
@@ -18,7 +19,7 @@ use remuda::flags::ClusterArgs;
 use remuda::flows::{CheckedFlow, Project};
 use remuda::view::JobState;
 use remuda::{ErrorKind, FlowStatus};
-use terminal::connect;
+use terminal::connect::{self, OrFail};
 use terminal::download::guard_download;
 use terminal::failure::{Context, Failure};
 use terminal::lookout::Lookout;
@@ -104,6 +105,25 @@ impl LastRun {
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
+    }
+
+    /// Returns the labels that its unfinished jobs ask for. Those that it has kept from earlier runs have others.
+    pub(super) fn labels(&self) -> Result<BTreeSet<String>, Failure> {
+        let mut labels = BTreeSet::new();
+        let status = self.run.reader()?.status(false)?;
+        for job in status.steps.iter().filter(|step| !step.has_ended).flat_map(|step| &step.jobs) {
+            let (full, _) = match self.cluster.client().describe_fully(JobId(job.as_u128())) {
+                Err(error) if error.is_of_missing_job() => continue,
+                described => described.or_fail()?,
+            };
+            labels.extend(
+                full.description
+                    .resources
+                    .into_keys()
+                    .filter(|name| name.starts_with(LOCAL_RUN_LABEL)),
+            );
+        }
+        Ok(labels)
     }
 
     pub fn print_status(&self, as_json: bool) -> Result<(), Failure> {

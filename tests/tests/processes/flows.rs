@@ -299,6 +299,70 @@ fn moved_lanes_run_nothing_and_a_sheet_keeps_its_own_name() {
 }
 
 #[test]
+fn what_a_task_would_miss_of_the_project_is_named_and_its_tools_count() {
+    prints(
+        r#"mkdir bin; printf '#!/bin/sh\necho 1\n' >bin/tool; chmod +x bin/tool; PATH=$PWD/bin:$PATH
+        echo a | tee ids.txt x.bam >/dev/null; touch -d 2020-01-01 x.bam.bai
+        step count 'echo $(wc -l <ids.txt) >n.txt; : tool make' 'input = "x.bam"'
+        flow; grep -o -e 'do not see ids.txt:' -e 'x.bam.bai$' -e 'give it -B' said | sort
+        echo 'echo 2' >>bin/tool; new
+        begin; step each 'echo {}' 'each-file = "*.txt"'; flow"#,
+        "do not see ids.txt:\ngive it -B\nx.bam.bai\ncount: 1 to run\nexit 2\n",
+    );
+}
+
+#[test]
+fn a_local_run_has_only_its_own_variables_beside_an_older_one() {
+    prints(
+        r#"unset REMUDA_CLUSTER; export XDG_STATE_HOME=$top/state REMUDA_RUN_IDLE=1s
+        step slow "touch $top/began; until test -e $top/enough; do sleep 0.1; done"
+        SHELL_NAME=old remuda run --file f.toml -j4 >&2 & until test -e $top/began; do sleep 0.1; done
+        step ask 'sleep 0.3; echo $SHELL_NAME' 'param = "n=1..6"' 'get = "stdout=out/{n}"'
+        step free "touch $top/enough" 'after = "ask"'
+        SHELL_NAME=new flow -j1; sort -u out/*; wait
+        while pgrep -f "private-servers $PWD" >/dev/null; do sleep 0.1; done"#,
+        "new\n",
+    );
+}
+
+#[test]
+fn make_sees_which_file_of_a_workdir_is_newer() {
+    prints(
+        r#"printf 'out: in\n\tcp in out\n' >Makefile; echo old >out; touch -d 2020-01-01 out; echo new >in
+        submit --workdir . -- sh -c 'make -s; cat out'; remuda logs last --stdout
+        remuda submit --dry-run -- echo {task} 2>&1 | grep -o '{task} is not replaced'"#,
+        "new\n{task} is not replaced\n",
+    );
+}
+
+#[test]
+fn a_fetch_follows_modes_and_a_second_file_cannot_be_the_same_flow() {
+    prints(
+        r#"umask 022; echo 1 >ref; echo "genome: $PWD/ref" >config.yaml; begin 'vars = { mode = "644" }'
+        step make 'echo hi >x; chmod {var:mode} x; mkdir d' 'input = "config.yaml"' 'output = ["x", "d"]' 'get = ["x=out/x", "d=out/d"]'
+        flow; flow --set mode=755; stat -c '%a %F' out/x out/d
+        remuda run --file f.toml --set mode=755 2>&1 | grep -o 'ref, outside the job'
+        cp f.toml g.toml; remuda status --file g.toml 2>&1 | grep -o 'f.toml in this folder'
+        rm f.toml; remuda run --file g.toml --set mode=755 --dry-run | grep -o '1 reused'"#,
+        "755 regular file\n755 directory\nref, outside the job\nf.toml in this folder\n1 reused\n",
+    );
+}
+
+#[test]
+fn a_flow_that_may_mean_two_things_is_refused_before_it_runs() {
+    prints(
+        r#"printf 'id\na\nb\n' >s.csv
+        try() { begin; step one "$1 " 'table = "s.csv"' "${@:2}"; }
+        why() { remuda run --file f.toml --dry-run 2>&1 | grep -o "$1"; }
+        try "python3 -c 'for id in 1, 2: print(f\"{id}\")'"; why 'may mean the column'
+        try true 'optional-input = "x=in/{id}*.txt"'; why 'is a pattern'
+        try 'touch x.txt' 'get = "x.txt=out/{id}"'; why 'has no output'
+        try true; step two 'cat {inputs:x}' 'param = "id=a,b"' 'input = "x=job:one/stdout"'; why 'another origin'"#,
+        "may mean the column\nis a pattern\nhas no output\nanother origin\n",
+    );
+}
+
+#[test]
 fn a_mistake_that_would_become_text_or_an_absent_file_is_refused() {
     prints(
         r#"printf 'id,mate\na,typo.fq\n' >s.csv

@@ -1,0 +1,74 @@
+//! Finds what a step's command expects of the project's folder, and would silently miss in a task's own.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use node::text::first_few;
+
+use super::spec::tidy;
+use super::step::{Step, may_overlap};
+
+/// Splits a command roughly as a shell would.
+pub(super) fn words_of(step: &Step) -> impl Iterator<Item = &str> {
+    let words = step.spec.words[1..].iter();
+    words.flat_map(|word| word.split(|letter| " \t\n;&|()<>'\"=`".contains(letter)))
+}
+
+/// Returns the script of the project that `PATH` finds for a word, by its path from the project's folder.
+pub(super) fn script_on_path(folder: &Path, word: &str) -> Option<PathBuf> {
+    if word.is_empty() || word.contains('/') {
+        return None;
+    }
+    let folders = std::env::var_os("PATH")?;
+    let found = std::env::split_paths(&folders)
+        .map(|on_path| on_path.join(word))
+        .find(|path| path.is_file())?;
+    let real = found.canonicalize().ok()?;
+    let inside = real.strip_prefix(Path::new(".").join(folder).canonicalize().ok()?).ok()?;
+    // Deeper ones belong to installed software, such as a venv.
+    (inside.iter().count() <= 2).then(|| inside.to_owned())
+}
+
+/// Returns a note on the project's files that the command names, and that are neither `included` nor its own.
+pub(super) fn unsent_files(
+    step: &Step,
+    folder: &Path,
+    included: &BTreeSet<String>,
+) -> Option<String> {
+    let text = step.spec.words.join(" ");
+    let is_own = |path: &str| {
+        let is_written =
+            [">", "> ", "-o "].iter().any(|sign| text.contains(&format!("{sign}{path}")));
+        is_written
+            || step.spec.all_outputs().any(|output| may_overlap(output, path))
+            || included.iter().any(|other| Path::new(path).starts_with(other))
+    };
+    let exists = |path: &str| match path.split_once("/*") {
+        Some((above, _)) => !above.is_empty() && fs::read_dir(folder.join(above)).is_ok(),
+        // A word without a dot or a slash is more often a subcommand.
+        None => path.contains(['.', '/']) && folder.join(path).is_file(),
+    };
+    let paths = words_of(step).filter(|word| !word.starts_with('/')).map(tidy);
+    let missed = Vec::from_iter(paths.filter(|path| exists(path) && !is_own(path)));
+    (!missed.is_empty()).then(|| {
+        format!(
+            "the tasks of {} do not see {}: name it with include",
+            step.spec.name,
+            first_few(missed)
+        )
+    })
+}
+
+/// Returns a note for a step that lets `make` compare the times of its inputs.
+pub(super) fn make_without_times(step: &Step) -> Option<String> {
+    let words = BTreeSet::from_iter(words_of(step).chain([step.spec.words[0].as_str()]));
+    let is_at_risk =
+        words.contains("make") && !words.contains("-B") && !words.contains("--always-make");
+    (is_at_risk && !step.inputs.is_empty()).then(|| {
+        format!(
+            "all inputs of {} have one time, so make keeps an old target that comes with them: give it -B",
+            step.spec.name
+        )
+    })
+}
