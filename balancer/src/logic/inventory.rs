@@ -182,7 +182,7 @@ impl Balancer {
             let listed;
             (listed, orders) = self.take_inventory(now, worker, own);
             if self.may_dispatch(now) {
-                self.preemptions.prune(&self.tasks);
+                self.preemptions.prune(&self.tasks, &self.workers);
                 orders.extend(self.preemptions.orders_for(worker));
                 orders.extend(self.time_limits(worker));
             }

@@ -11,7 +11,7 @@ use super::balancer::Balancer;
 use super::dispatching::PlanScope;
 use super::plan::{Resources, WorkerView};
 use super::preemptions::{has_slot, order};
-use super::victims::{Candidate, Host, choose};
+use super::victims::{Candidate, Host, choose, clear_the_way};
 
 /// The least time between two searches. Heartbeats start them, so they need no timer.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,12 +23,15 @@ impl Balancer {
     /// Makes room for the tasks that still wait after a plan.
     pub(super) fn preempt(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         let Some(epoch) = self.role.as_ref().map(|role| role.epoch) else { return };
-        if now < self.preemptions.search_from || self.tasks.is_drained() {
+        if now < self.preemptions.search_from
+            || self.tasks.is_drained()
+            || self.preemptions.hide_room(&self.workers)
+        {
             return;
         }
         let pause = paced(SEARCH_INTERVAL, self.workers.known_count(), VISITS_PER_S);
         self.preemptions.search_from = now + pause;
-        self.preemptions.prune(&self.tasks);
+        self.preemptions.prune(&self.tasks, &self.workers);
         let is_watched =
             |node: &NodeId| self.workers.get(*node).is_some_and(|it| !it.watched.is_empty());
         let nodes = Vec::from_iter(self.tasks.index.busy_workers().filter(is_watched));
@@ -37,8 +40,12 @@ impl Balancer {
             return;
         }
         let jobs = self.planned_jobs(now, &views, PlanScope::All);
-        let hosts = views.into_iter().filter_map(|view| self.host(view)).collect();
-        for (node, task) in choose(hosts, jobs) {
+        let hosts = Vec::from_iter(views.into_iter().filter_map(|view| self.host(view)));
+        let mut victims = choose(hosts.clone(), jobs.clone());
+        if victims.is_empty() && self.preemptions.leaving.is_empty() {
+            victims = clear_the_way(&hosts, jobs);
+        }
+        for (node, task) in victims {
             self.preemptions.leaving.insert((node, task));
             effects.extend(self.workers.get(node).map(|it| it.notice(epoch, &[order(task)])));
         }

@@ -10,7 +10,7 @@ use proto::time::Instant;
 use super::dispatched_runs::DispatchState;
 use super::job_tasks::TaskStatus;
 use super::tasks::{Tasks, run_of};
-use super::workers::RunningTask;
+use super::workers::{RunningTask, Workers};
 
 #[derive(Debug, Default)]
 pub(super) struct Preemptions {
@@ -27,9 +27,16 @@ impl Preemptions {
         from_worker.take_while(move |(node, _)| *node == worker).map(|(_, task)| order(*task))
     }
 
-    /// Forgets the tasks that have gone.
-    pub(super) fn prune(&mut self, tasks: &Tasks) {
-        self.leaving.retain(|(worker, task)| has_slot(tasks, *worker, *task));
+    /// Forgets the tasks that have gone, once their room can be given away.
+    pub(super) fn prune(&mut self, tasks: &Tasks, workers: &Workers) {
+        self.leaving
+            .retain(|(worker, task)| workers.is_paused(*worker) || has_slot(tasks, *worker, *task));
+    }
+
+    /// Returns true if no plan sees some of the room that is becoming free. A worker is paused for a moment
+    /// whenever it has returned a task.
+    pub(super) fn hide_room(&self, workers: &Workers) -> bool {
+        self.leaving.iter().any(|(worker, _)| workers.is_paused(*worker))
     }
 }
 

@@ -46,15 +46,16 @@ impl Candidate {
 }
 
 impl Host {
-    /// Returns the tasks that must go so that one task of the job can start. None of them could stay.
-    fn room_for(&self, job: &JobView) -> Option<Vec<Candidate>> {
+    /// Returns the tasks that must go so that one task of the job can start. None of them could stay, and all
+    /// yield to `urgent`.
+    fn room_for(&self, job: &JobView, urgent: &JobView) -> Option<Vec<Candidate>> {
         let is_enough = |gone: &[Candidate]| {
             let mut view = self.view.clone();
             gone.iter().for_each(|candidate| view.remove(&candidate.needs));
             view.startable_count(&job.needs) > 0
         };
         let mut gone = self.candidates.clone();
-        gone.retain(|candidate| candidate.yields_to(job));
+        gone.retain(|candidate| candidate.yields_to(urgent));
         gone.sort_by_key(Candidate::worth);
         let count = (0..=gone.len()).find(|count| is_enough(&gone[..*count]))?;
         gone.truncate(count);
@@ -76,7 +77,7 @@ pub(super) fn choose(mut hosts: Vec<Host>, mut jobs: Vec<JobView>) -> Vec<(NodeI
         jobs.retain(|job| job.pending_count > 0);
         let offers = hosts.iter().enumerate().filter_map(|(position, host)| {
             let job = next_job(&host.view, &mut jobs)?;
-            Some((position, host.room_for(job)?))
+            Some((position, host.room_for(job, job)?))
         });
         // Room that is becoming free anyway costs nothing, and so comes first.
         let cost = |gone: &[Candidate]| {
@@ -97,6 +98,24 @@ pub(super) fn choose(mut hosts: Vec<Host>, mut jobs: Vec<JobView>) -> Vec<(NodeI
         }
     }
     victims
+}
+
+/// Returns tasks that make room for another owner's job whose turn comes before that of an urgent one. That
+/// changes the shares, so nothing else may be leaving, and the next search looks again.
+pub(super) fn clear_the_way(hosts: &[Host], mut jobs: Vec<JobView>) -> Vec<(NodeId, RunningTask)> {
+    let of_host = |host: &Host| {
+        let first = next_job(&host.view, &mut jobs)?.clone();
+        let mut behind = jobs.iter().filter(|job| {
+            job.owner.id != first.owner.id
+                && job.rank == first.rank
+                && !job.refused_by.contains(&host.view.worker)
+        });
+        let urgent =
+            behind.find(|job| host.room_for(job, job).is_some_and(|gone| !gone.is_empty()))?;
+        let gone = host.room_for(&first, urgent)?;
+        Some(gone.iter().map(|candidate| (host.view.worker, candidate.task)).collect())
+    };
+    hosts.iter().find_map(of_host).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -147,6 +166,19 @@ mod tests {
         assert_eq!(chosen(&[full.clone(), wide], urgent(1, needs(2, 0))), [(2, 1)]);
         let emptying = host(3, &[one, one, one]);
         assert_eq!(chosen(&[full, emptying], urgent(1, one)), []);
+    }
+
+    #[test]
+    fn an_urgent_job_makes_room_for_another_owner_whose_turn_is_first() {
+        let hosts = [host(1, &[needs(1, 0); 4])];
+        let mut other = job(8, 5, 0, None);
+        other.owner.id = OwnerId(7);
+        let mut own = job(9, 1, 0, None);
+        own.owner.load = 4.0;
+        assert_eq!(clear_the_way(&hosts, vec![other.clone(), own.clone()]), []);
+        own.priority = 1;
+        assert_eq!(choose(hosts.to_vec(), vec![other.clone(), own.clone()]), []);
+        assert_eq!(clear_the_way(&hosts, vec![other, own]), [(NodeId(1), (JobId(1), 3, 1))]);
     }
 
     #[test]

@@ -519,6 +519,10 @@ impl Workers {
         }
     }
 
+    pub(super) fn is_paused(&self, worker: NodeId) -> bool {
+        self.workers.get(&worker).is_some_and(|worker| worker.standing == WorkerState::Paused)
+    }
+
     /// Pauses a worker after records to it were dropped.
     pub(super) fn overflowing(&mut self, peer: Peer) {
         let node = self.workers.iter().find(|(_, worker)| Peer::Inbound(worker.peer) == peer);
