@@ -56,6 +56,15 @@ impl Job {
             description.memory_bytes = last.unwrap_or(description.memory_bytes);
         }
         let mut notes = differences(&description, &options);
+        if matches!(options.start, Start::InPlace(_)) {
+            let running = client.workers()?.activities(Some(part))?.tasks;
+            if running.iter().any(|(_, activity)| activity.task == position) {
+                notes.push(
+                    "the task is running now: if you run it too, both write into that folder"
+                        .into(),
+                );
+            }
+        }
         let end =
             whole.parts().iter().find(|it| it.id() == part).and_then(|it| it.summary.finished);
         for input in &options.results {

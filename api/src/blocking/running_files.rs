@@ -20,6 +20,9 @@ use crate::view::Entry;
 
 pub(super) const SNAPSHOT: &str = "the task still runs, so its files may be incomplete";
 
+/// How often a file of a folder is read, if it keeps being replaced.
+const TRIES: u32 = 5;
+
 /// A path in the folder of a running task.
 pub(super) struct RunningPath<'a> {
     workers: Workers<'a>,
@@ -92,7 +95,7 @@ impl RunningPath<'_> {
                 for (file, path) in files.iter().zip(paths) {
                     match &file.target {
                         Some(target) => symlink(OsStr::from_bytes(target), path).map_err(cannot)?,
-                        None => self.write(file, &path)?,
+                        None => self.write_unless_gone(file, &path)?,
                     }
                 }
             }
@@ -111,6 +114,21 @@ impl RunningPath<'_> {
         let is_inside =
             |path: &&Path| path.components().all(|it| matches!(it, Component::Normal(_)));
         Ok(path.ok().filter(is_inside).ok_or(client::ClientError::OtherAnswer)?)
+    }
+
+    /// A program removes and replaces its files as it goes.
+    fn write_unless_gone(&mut self, file: &RunningFile, to: &Path) -> Result<()> {
+        let mut try_count = 0;
+        while let Err(error) = self.write(file, to) {
+            try_count += 1;
+            _ = fs::remove_file(to);
+            if self.files()?.iter().all(|now| now.path != file.path) {
+                break;
+            } else if try_count == TRIES {
+                return Err(error);
+            }
+        }
+        Ok(())
     }
 
     fn write(&mut self, file: &RunningFile, to: &Path) -> Result<()> {

@@ -23,7 +23,7 @@ use super::conclusion::{Conclusion, FAILURE_PAUSE, conclude, reads_of};
 use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
-use super::invocation::progress;
+use super::invocation::{end_variable, progress};
 use super::listing::Private;
 use super::outputs;
 use super::program_watch::ProgramWatch;
@@ -133,6 +133,7 @@ impl CommandRuntime {
         if self.program.differs(task.spec, &command.program) {
             notes.push(Code::ChangedProgram, [CHANGED_PROGRAM.into()]);
         }
+        command.environment.extend(end_variable(context, task, cancel));
         let mut enclosed = invocation.enclose(&mut command);
         if let Some(paths) = &setup.stable_paths {
             enclosed =

@@ -8,6 +8,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use client::find;
+use node::clock::time_of_day;
 use proto::description::{
     ALL_CPUS, DEFAULT_CPU_MILLI, DEFAULT_UMASK, FOR_GET_VARIABLE, IN_START_FOLDER,
     PlaceholderValues, Program, Runtime as RuntimeKind, STDIN_INPUT, THREADS_VARIABLE,
@@ -16,6 +17,7 @@ use proto::description::{
 use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
 
+use super::cancel::Cancel;
 use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
@@ -187,6 +189,19 @@ impl Invocation<'_> {
             .filter(|(name, _)| !is_hidden(name))
             .collect()
     }
+}
+
+/// Returns the variable with the time at which a task that starts now will be stopped, if there is one.
+pub(super) fn end_variable(
+    context: &RuntimeContext,
+    task: &Task<'_>,
+    cancel: &Cancel,
+) -> Option<(Vec<u8>, Vec<u8>)> {
+    let of_worker = context.leaves_at.map(|end| end.since(context.clock.now()));
+    let left =
+        cancel.time_limit(task.spec.description.time_limit).into_iter().chain(of_worker).min()?;
+    let seconds = time_of_day().as_micros().saturating_add(left.as_micros()) / 1_000_000;
+    Some((b"REMUDA_END_TIME".into(), seconds.to_string().into()))
 }
 
 fn not_installed(name: &OsStr) -> RunError {

@@ -121,7 +121,12 @@ fn add(above: BorrowedFd<'_>, folder: &[u8], name: &[u8], listed: &mut Listed) -
             "the task has more than {ENTRIES} files there, or too deep a folder: name a folder inside"
         )));
     }
+    // An output hides a file or folder of the working folder with its path.
+    let inside = [&path[..], b"/"].concat();
+    let is_folder_above =
+        listed.range(inside.clone()..).next().is_some_and(|(other, _)| other.starts_with(&inside));
     let target = match FileType::from_raw_mode(state.st_mode) {
+        _ if listed.contains_key(&path) => return Ok(true),
         FileType::Directory => {
             // The task may have removed it meanwhile.
             if let Ok(open) = open_inside(above, name, OFlags::DIRECTORY) {
@@ -131,6 +136,7 @@ fn add(above: BorrowedFd<'_>, folder: &[u8], name: &[u8], listed: &mut Listed) -
             }
             return Ok(true);
         }
+        _ if is_folder_above => return Ok(true),
         FileType::Symlink => {
             Some(readlinkat(above, OsStr::from_bytes(name), Vec::new())?.into_bytes())
         }
@@ -139,7 +145,7 @@ fn add(above: BorrowedFd<'_>, folder: &[u8], name: &[u8], listed: &mut Listed) -
     };
     let mode = (state.st_mode & 0o777) as u16;
     let size_bytes = state.st_size.unsigned_abs();
-    listed.entry(path.clone()).or_insert(RunningFile { path, mode, size_bytes, target });
+    listed.insert(path.clone(), RunningFile { path, mode, size_bytes, target });
     Ok(true)
 }
 

@@ -41,6 +41,10 @@ impl StablePaths {
         // Those of a flow's task lie in its working folder.
         pairs.extend((!inputs.starts_with(folder.scratch())).then(|| pair(inputs, "inputs")));
         pairs.extend(view.filter(|it| !it.results.is_empty()).map(|it| pair(&it.parts, "parts")));
+        if let Some(program) = view.and_then(|view| view.program.as_ref()) {
+            let (real, stable) = pair(program, "program");
+            pairs.push((real, stable.join(program.file_name().unwrap_or_default())));
+        }
         for (number, input) in own.0.iter().enumerate() {
             let (real, stable) = pair(&input.placeholder_path, &format!("input-{number}"));
             // Programs look at the extension.

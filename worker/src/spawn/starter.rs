@@ -6,7 +6,7 @@
 //! ended, the helper kills its processes and exits.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -23,7 +23,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, StatVfsMountFlags, statvfs};
 use rustix::io::Errno;
 use rustix::process::{
-    DumpableBehavior, Pid, Signal, kill_process, kill_process_group, set_child_subreaper,
+    DumpableBehavior, Pid, Signal, getpgid, kill_process, kill_process_group, set_child_subreaper,
     set_dumpable_behavior,
 };
 
@@ -77,6 +77,7 @@ pub fn helper_main() -> ExitCode {
         child: None,
         is_terminating: false,
         lingering: None,
+        terminated_orphans: HashSet::new(),
         entered: None,
     };
     let ended = helper.run();
@@ -241,6 +242,7 @@ struct Helper {
     is_terminating: bool,
     /// A leader that exited on SIGTERM while its descendants are still in their grace period.
     lingering: Option<(Child, Usage)>,
+    terminated_orphans: HashSet<Pid>,
     /// The result of entering another root.
     entered: Option<io::Result<()>>,
 }
@@ -348,7 +350,23 @@ impl Helper {
                     let Some((child, usage)) = self.lingering.take() else { return Ok(()) };
                     return self.ended(child, &usage);
                 }
-                WaitResult::NotYet => return Ok(()),
+                WaitResult::NotYet => {
+                    self.terminate_orphans();
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    /// Sends SIGTERM to the processes that a terminated leader has left in other groups, as `timeout` makes
+    /// one. While their parents live, passing it on is up to those.
+    fn terminate_orphans(&mut self) {
+        let Some((leader, _)) = &self.lingering else { return };
+        // They are killed after the grace period in any case.
+        for orphan in processes::children().unwrap_or_default() {
+            let has_missed_it = getpgid(Some(orphan)).is_ok_and(|group| group != leader.pid);
+            if has_missed_it && self.terminated_orphans.insert(orphan) {
+                let _ = kill_process(orphan, Signal::TERM);
             }
         }
     }
@@ -371,6 +389,7 @@ impl Helper {
 
     fn ended(&mut self, mut child: Child, usage: &Usage) -> io::Result<()> {
         self.is_terminating = false;
+        self.terminated_orphans.clear();
         child.await_last_words()?;
         let left_no_processes = self.is_reaper && end_rest();
         let &Usage { exit_code, cpu_us, peak_memory_bytes } = usage;

@@ -43,6 +43,8 @@ struct Tally {
     is_estimate: bool,
     /// The last reason of a lost attempt.
     trouble: Option<String>,
+    /// The last report of a save that is missing.
+    unsaved: Option<String>,
 }
 
 impl Client {
@@ -73,6 +75,7 @@ impl Client {
     fn notices_without_repairs(&self, whole: &Lineage) -> Result<Notes, ClientError> {
         let tally = self.tally(whole)?;
         let mut notes = tally.sentences();
+        notes.push(Code::Checkpoint, tally.unsaved);
         if let Some(reason) = tally.trouble {
             let lost = count_of(whole.summary().lost_attempts, "lost attempt");
             notes.push(Code::LostAttempts, [format!("{lost}; the last reason: {reason}")]);
@@ -98,13 +101,15 @@ impl Client {
         for (position, part) in whole.counted_parts() {
             let noticed_count = part.entry.noticed_count;
             let lost_count = part.summary.lost_attempts;
-            if noticed_count + lost_count == 0 {
-                continue;
-            }
             // The masters name only a sample of the marked tasks.
             let Details { trouble, noticed: sample, .. } = self.details(part.id())?;
-            if lost_count > 0 && !trouble.is_empty() {
-                tally.trouble = Some(plain(&trouble));
+            match read_notice(&plain(&trouble)) {
+                (Code::Checkpoint, text) => tally.unsaved = Some(text.to_owned()),
+                _ if lost_count > 0 && !trouble.is_empty() => tally.trouble = Some(plain(&trouble)),
+                _ => {}
+            }
+            if noticed_count == 0 {
+                continue;
             }
             // A retry may have replaced some of them. We take the sample's share for that of all.
             let counted = sample.iter().filter_map(|run| whole.counted_number(position, run.start));

@@ -1,5 +1,7 @@
 //! Tests what an owner can do with running tasks: look at their files, change their time, and move them.
 
+use rustix::process::Signal;
+
 use crate::support::closed_site::Site;
 use crate::support::cluster::Cluster;
 use crate::support::lab::{Equipment, Lab};
@@ -65,6 +67,31 @@ fn the_time_limit_of_running_tasks_can_rise_and_fall() {
 }
 
 #[test]
+fn the_folder_of_a_task_that_rotates_its_files_can_be_fetched() {
+    let script = r#"remuda submit --name md -- sh -c 'echo out >$REMUDA_OUTPUTS/d; mkdir d; touch d/f; n=0
+            while :; do n=$((n + 1)); for part in $(seq 20); do echo >$n.$part; done; rm -f $((n - 1)).*; touch ready; done' >&2
+        until remuda ls job:md/0@now/ready >&2; do sleep 0.1; done
+        remuda get job:md/0@now copy >&2; cat copy/d"#;
+    Cluster::small().prints(script, "out\n");
+}
+
+#[test]
+fn a_task_knows_when_its_time_ends() {
+    let script = r#"left='echo $(( (${REMUDA_END_TIME:-$(date +%s)} - $(date +%s) + 1800) / 3600 ))'
+        submit --time-limit 5h -- sh -c "$left"; remuda cat job:last/0/stdout
+        submit -- sh -c 'echo ${REMUDA_END_TIME-none}'; remuda cat job:last/0/stdout"#;
+    Cluster::small().prints(script, "5\nnone\n");
+}
+
+#[test]
+fn debugging_a_task_that_runs_in_place_says_so() {
+    let script = r#"remuda submit --name long --in-place -- sh -c 'mkdir first && sleep 100; true' >&2
+        running long 1; until test -e first; do sleep 0.1; done
+        remuda debug long/0 --run 2>&1 | grep -o 'both write into'"#;
+    Cluster::small().prints(&format!("{RUNNING}{script}"), "both write into\n");
+}
+
+#[test]
 fn an_urgent_job_preempts_as_many_tasks_as_it_needs_and_they_lose_nothing() {
     let script = r#"remuda submit --name long --array 1-4 --preemptible --checkpoint 1h --time-request 1s --autosave \
             --max-crashes 0 --env HERE=$PWD -- sh -c 'echo start >>starts; trap exit TERM; touch $HERE/began-$REMUDA_TASK
@@ -75,6 +102,44 @@ fn an_urgent_job_preempts_as_many_tasks_as_it_needs_and_they_lose_nothing() {
         remuda logs long --stdout | sort | xargs; remuda status long --json | grep -o '"lost_attempts": *[0-9]*' | tr -d ' '"#;
     Cluster::small()
         .prints(&format!("{RUNNING}{script}"), "state queued\n1 1 2 2\n\"lost_attempts\":0\n");
+}
+
+#[test]
+fn no_further_task_is_preempted_on_another_worker_when_the_first_has_gone() {
+    let script = r#"remuda submit --name long --array 1-4 --preemptible --env HERE=$PWD -- sh -c '
+            trap "echo >>$HERE/stopped; sleep 1.5; exit" TERM; echo >>$HERE/began; sleep 100 & wait' >&2
+        until test $(wc -l <began) = 4; do sleep 0.1; done 2>/dev/null; sleep 2
+        submit --priority 5 -- sleep 1; wc -l <stopped"#;
+    let cluster =
+        Cluster::start(&["--masters", "1", "--storage", "1", "--workers", "2", "--slots", "2"]);
+    cluster.prints(&format!("{RUNNING}touch began; chmod 666 began\n{script}"), "1\n");
+}
+
+#[test]
+fn a_requeued_program_below_timeout_is_saved_and_one_that_does_not_save_is_named() {
+    let script = r#"long() { name=$1; shift; remuda submit --name $name --checkpoint 1h --time-request 1s --env HERE=$PWD "$@" >&2
+            until test -e $name; do sleep 0.1; done; remuda update $name --requeue >&2; remuda wait $name 2>&1 >/dev/null; }
+        long saves --autosave -- sh -c 'cat state && exit
+            timeout 1000 sh -c "trap \"echo saved >state; exit\" TERM; touch $HERE/saves; sleep 100 & wait"; :' | grep -c repeats || :
+        remuda logs saves --stdout
+        long never -- sh -c 'mkdir $HERE/never && sleep 100; true' | grep -o 'queued again, and repeats its work'"#;
+    let wanted = "0\nsaved\nqueued again, and repeats its work\n";
+    Cluster::small().prints(&format!("{RUNNING}{script}"), wanted);
+}
+
+#[test]
+fn the_last_save_of_a_requeued_task_waits_for_storage() {
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.ok(&format!(
+        r#"{RUNNING}remuda submit --name md --checkpoint 1h --time-request 1s --autosave --env HERE=$PWD -- sh -c '
+               cat state && exit; echo saved >state; touch $HERE/started; sleep 1000'
+           until test -e started; do sleep 0.1; done"#
+    ));
+    lab.site.stop("storage-1", Signal::TERM);
+    // A save gives up after half a minute.
+    lab.site.ok("remuda update md --requeue; sleep 35");
+    lab.site.restart("storage-1");
+    lab.site.prints("remuda wait md; remuda logs md --stdout", "saved\n");
 }
 
 #[test]

@@ -64,6 +64,21 @@ fn a_task_that_fails_on_a_torn_save_goes_on_from_the_one_before() {
 }
 
 #[test]
+fn a_failure_keeps_the_only_save_and_a_carried_script_has_one_path() {
+    let script = r#"chmod 777 .; cat >md.sh <<END; chmod +x md.sh
+#!/bin/sh
+test -e state && { cat state; exec test -e $PWD/licence; }
+echo \$0 >state; touch $PWD/started; sleep 100
+END
+        remuda submit --name md --checkpoint 1h --time-request 1s --autosave -- ./md.sh >&2
+        until test -e started; do sleep 0.1; done; remuda update md --requeue >&2
+        remuda wait md >&2 || echo failed; touch licence; remuda retry md --failed --wait >&2; remuda logs md --stdout"#;
+    if has(Need::Root) {
+        Cluster::small().prints(script, "failed\n/remuda/program/program\n");
+    }
+}
+
+#[test]
 fn a_task_that_never_asks_for_a_save_is_reported() {
     let cluster = Cluster::small();
     cluster.prints(

@@ -51,7 +51,7 @@ pub(in crate::runtime) struct Resumed {
     pub(in crate::runtime) unchanged: Option<BTreeSet<Vec<u8>>>,
     /// The restored save, without the one before it. It is empty after a fresh start.
     pub(super) restored: Folder,
-    /// True if that save was not asked for, so that the one before it may be the better.
+    /// True if that save was not asked for, and there is one before it, which may be the better.
     pub(in crate::runtime) is_unasked: bool,
     /// True to restore the one before it.
     pub(in crate::runtime) skips_last_save: bool,
@@ -173,9 +173,6 @@ impl Resumed {
                 break "storage has lost its checkpoint; see `remuda check`";
             }
             match self.fetch(client, tree, to).map_err(|error| fetch_error(&error)) {
-                Ok(None) if self.skips_last_save => {
-                    break "it failed after going on from its only save";
-                }
                 Ok(None) => break "a job that it reads has other results than at its checkpoint",
                 // Another attempt may have replaced it meanwhile.
                 Err(InputError::Job(..)) => lost = Some(tree),
@@ -186,7 +183,7 @@ impl Resumed {
         Ok(None)
     }
 
-    /// Returns `None` if the checkpoint was made from other inputs, or the only save is skipped.
+    /// Returns `None` if the checkpoint was made from other inputs.
     fn fetch(
         &mut self,
         client: &Client,
@@ -195,15 +192,15 @@ impl Resumed {
     ) -> Result<Option<Facts>, ClientError> {
         let mut entries = client.read_tree(tree)?.entries().to_vec();
         let before = entries.extract_if(.., |entry| entry.name == BEFORE.as_bytes()).next();
+        // Starting from nothing would throw away more than a failure does.
+        let is_empty = |entry: &Entry| matches!(&entry.node, Node::Folder(folder) if folder.entries().is_empty());
+        let before = before.filter(|entry| !is_empty(entry));
         let is_unasked = before.is_some() && !self.skips_last_save;
         let root = match before.filter(|_| self.skips_last_save).map(|entry| entry.node) {
             Some(Node::Tree { tree, .. }) => client.read_tree(tree)?,
             Some(Node::Folder(folder)) => folder,
             _ => Folder::new(entries)?,
         };
-        if root.entries().is_empty() {
-            return Ok(None);
-        }
         let Some(Entry { node: Node::File { file, .. }, modified, .. }) =
             root.entry(FACTS.as_bytes())
         else {

@@ -14,8 +14,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 
+use client::internal::{Code, write_notice};
 use node::clock::Clock;
 use proto::description::DEFAULT_GRACE;
+use proto::ids::JobId;
 use proto::time::{Duration, Instant};
 use rustix::process::Pid;
 
@@ -59,6 +61,8 @@ impl SaveReport {
 
 /// Once it is dropped, no further checkpoint is recorded.
 pub(in crate::runtime) struct Saver {
+    context: RuntimeContext,
+    job: JobId,
     clock: Clock,
     listener: UnixListener,
     news: Receiver<News>,
@@ -121,6 +125,8 @@ impl Saver {
             .name("checkpoints".to_owned())
             .spawn(move || server.run(&accepting))?;
         Ok(Saver {
+            context: context.clone(),
+            job: task.spec.job,
             clock,
             listener,
             news,
@@ -170,13 +176,22 @@ impl Saver {
         self.close();
         let ended = self.clock.now();
         let saves_at_end = self.task.has_stopped.load(Ordering::SeqCst);
-        let cancel = cancel.only_killing();
-        while (saves_at_end || self.clock.now() < ended + DEFAULT_GRACE) && !cancel.is_cancelled() {
+        let killing = cancel.only_killing();
+        while (saves_at_end || self.clock.now() < ended + DEFAULT_GRACE) && !killing.is_cancelled()
+        {
             match self.news.recv_timeout(POLL_INTERVAL) {
                 Ok(news) => self.take(news, &mut is_sound),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
+        }
+        // Such an attempt leaves no standard error.
+        if cancel.is_requeued() && !self.report.has_saved {
+            let reason = match self.report.failed_count {
+                0 => "it did not save within its --grace",
+                _ => &self.report.last_reason,
+            };
+            self.tell(&format!("a task was queued again, and repeats its work: {reason}"));
         }
         self.report.never_asked = self.request_due.is_some_and(|due| due <= ended)
             && !self.task.has_asked.load(Ordering::SeqCst);
@@ -193,10 +208,20 @@ impl Saver {
             News::Failed { error, was_asked } => {
                 self.report.failed_count += 1;
                 self.report.last_reason = error.to_string();
+                // Nobody else would hear of it before the task's end.
+                if !was_asked {
+                    self.tell(&format!("a save of --autosave has failed: {error}"));
+                }
                 // A task that has not asked cannot have failed for that reason.
                 self.report.last_met_outage = was_asked && error.kind() == OUTAGE;
             }
         }
+    }
+
+    fn tell(&self, text: &str) {
+        tracing::info!(job = %self.job, "{text}");
+        self.context
+            .tell_trouble(self.job, &write_notice(Code::Checkpoint, &format!("{text:.200}")));
     }
 
     /// Makes the thread's next `accept` fail.

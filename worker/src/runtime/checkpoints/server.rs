@@ -17,13 +17,15 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::Pid;
 
 use super::pace::Pace;
-use super::snapshot::{StoredTree, TaskFiles, unstored};
+use super::snapshot::{OUTAGE, StoredTree, TaskFiles, unstored};
 use crate::checkpoint::{NOT_DUE, SAVED, When};
 use crate::runtime::cancel::Cancel;
 use crate::spawn::Frozen;
 
 /// The time for a task to send its request after it has connected.
 const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
+const RETRY_PAUSE: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// The interval at which either side looks for what wakes nobody.
 pub(super) const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
@@ -94,7 +96,18 @@ impl Server {
             }
         }
         if self.task.has_stopped.load(Ordering::SeqCst) {
-            _ = self.save(Occasion::Stopped);
+            self.save_at_end();
+        }
+    }
+
+    /// A task that is queued again goes on from this save, so it waits for storage and the masters.
+    fn save_at_end(&mut self) {
+        while let Err(error) = self.store_and_record(Occasion::Stopped) {
+            let may_wait = self.cancel.is_requeued() && !self.cancel.is_stopping();
+            if error.kind() != OUTAGE || !may_wait {
+                return self.tell(News::Failed { error, was_asked: false });
+            }
+            std::thread::sleep(RETRY_PAUSE);
         }
     }
 
