@@ -51,7 +51,11 @@ fn list(saved: &SavedState<'_>, place: &Path) -> Result<(), Failure> {
     }
     let mut table = Table::new(&["backup", "taken", "state"]);
     for backup in backups {
-        let state = if backup.is_whole { "whole" } else { "partial" };
+        let state = match backup.is_whole {
+            _ if backup.is_damaged => "damaged",
+            true => "whole",
+            false => "partial",
+        };
         table.row(vec![backup.number.to_string(), backup.date(), state.to_owned()]);
     }
     output::print(&table.render())

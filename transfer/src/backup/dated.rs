@@ -1,7 +1,8 @@
 //! The dated backups of one place, and the rule for how many stay.
 //!
 //! Each is one file below `blocks/`, named `NUMBER-SECONDS-INDEX.whole` or `.partial`. It has [`MAGIC`], its
-//! [`Content`] and their digest. The rule is an empty file `COUNT.keep`. A place that keeps one backup has
+//! [`Content`] and their digest. The rule is an empty file `COUNT.keep`, and another one, with `.damaged` behind a
+//! backup's name, is the finding of a verification. A place that keeps one backup has
 //! none of these files, except after a partial backup.
 
 use std::fmt;
@@ -16,6 +17,7 @@ use proto::time::Duration;
 use remuda::remote::error::{Error, Result};
 use serde::{Deserialize, Serialize};
 
+use super::archive::Archive;
 use super::place::Place;
 use super::vault::Files;
 
@@ -32,6 +34,8 @@ pub struct Dated {
     index: LogIndex,
     /// False if it lacks some data that the cluster missed at that time.
     pub is_whole: bool,
+    /// True if the last verification has found damage in a file that it needs.
+    pub is_damaged: bool,
     /// False for the newest whole backup, if that has only the place's `state`.
     pub(super) is_stored: bool,
 }
@@ -80,6 +84,10 @@ impl Dated {
         format!("{}-{}-{}.{ending}", self.number, self.taken_s, self.index.0)
     }
 
+    fn damage_mark(&self) -> String {
+        format!("{}.damaged", self.name())
+    }
+
     fn of_name(name: &str) -> Option<Dated> {
         let (stem, ending) = name.split_once('.')?;
         let mut numbers = stem.split('-').map_while(|text| text.parse().ok());
@@ -88,6 +96,7 @@ impl Dated {
             taken_s: numbers.next()?,
             index: LogIndex(numbers.next()?),
             is_whole: ending == "whole",
+            is_damaged: false,
             is_stored: true,
         };
         (dated.name() == name).then_some(dated)
@@ -153,6 +162,9 @@ impl Catalogue {
             unfinished: names.iter().filter(is_unfinished).cloned().collect(),
         };
         catalogue.backups.sort();
+        for dated in &mut catalogue.backups {
+            dated.is_damaged = names.contains(&dated.damage_mark());
+        }
         if let Some(state) = newest
             && !catalogue.backups.iter().any(|dated| dated.has_state(state))
         {
@@ -170,6 +182,22 @@ impl Catalogue {
             Error::Invalid("no backup fits --at".into())
                 .hint("`remuda cluster read PLACE` lists them")
         })
+    }
+
+    /// Marks the backups whose own file is damaged, or whose blocks a verified archive lacks. Returns the first.
+    pub(super) fn mark_damaged(&mut self, archive: &Archive) -> Result<Option<Dated>> {
+        for dated in self.backups.iter_mut().filter(|dated| dated.is_stored) {
+            let is_intact = dated.read(&self.place)?.is_some_and(|content| {
+                content.blocks.iter().all(|block| archive.blocks.contains_key(block))
+            });
+            if !is_intact {
+                self.place.put(&dated.damage_mark(), Vec::new())?;
+            } else if dated.is_damaged {
+                self.place.remove(&dated.damage_mark())?;
+            }
+            dated.is_damaged = !is_intact;
+        }
+        Ok(self.backups.iter().copied().find(|dated| dated.is_damaged))
     }
 
     /// Returns how many whole backups stay.
@@ -196,6 +224,7 @@ impl Catalogue {
             taken_s: state.taken_s,
             index: state.index,
             is_whole,
+            is_damaged: false,
             is_stored: false,
         });
     }
@@ -218,7 +247,8 @@ impl Catalogue {
         kept.reverse();
         let displaced =
             self.backups.iter().filter(|dated| dated.is_stored && !kept.contains(dated));
-        for name in displaced.map(Dated::name).chain(self.unfinished.drain(..)) {
+        let marks = displaced.clone().filter(|dated| dated.is_damaged).map(Dated::damage_mark);
+        for name in marks.chain(displaced.map(Dated::name)).chain(self.unfinished.drain(..)) {
             self.place.remove(&name)?;
         }
         self.backups = kept;

@@ -87,7 +87,10 @@ impl<'a> SavedState<'a> {
                 "a newer backup than the one that this cluster was restored from",
                 "choose another place, or accept the loss: remuda cluster resume-deletion",
             ),
-            None if !old.is_empty() => ("other data, or a damaged state", "choose an empty folder"),
+            None if !old.is_empty() => (
+                "other data, or a damaged state",
+                "choose an empty folder; if only its file `state` is damaged, remove that",
+            ),
             _ => return Ok(()),
         };
         Err(Error::Invalid(format!("{} holds {what}", self.name.display())).hint(hint))

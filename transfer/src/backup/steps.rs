@@ -185,7 +185,16 @@ impl SavedState<'_> {
         if let Err(error) = clean_up(&mut catalogue, archive, &incomplete, has_turn, note) {
             note(&format!("the backup is saved, but blocks of earlier ones stay: {error}"));
         }
-        Ok(Saved { written, tally, outcome: refuse_missing(&checkup, "the cluster misses") })
+        let mut outcome = refuse_missing(&checkup, "the cluster misses");
+        if options.verifies
+            && outcome.is_ok()
+            && let Some(older) = catalogue.mark_damaged(archive)?
+        {
+            outcome = Err(Error::Failed(format!(
+                "the new backup is whole, but {older} needs a damaged file"
+            )));
+        }
+        Ok(Saved { written, tally, outcome })
     }
 
     fn record(&self, backup: &Backup, has_files: bool) -> LastBackup {

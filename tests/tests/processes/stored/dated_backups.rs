@@ -111,6 +111,17 @@ fn a_stop_at_any_step_leaves_every_kept_backup_whole() {
 }
 
 #[test]
+fn an_older_backup_that_has_rotted_fails_a_verification_and_is_listed_so() {
+    let lab = Lab::start(1, Equipment::default());
+    lab.site.ok(&format!(
+        "echo first-text >thesis; remuda put thesis thesis; {BACKUP} --keep 3
+         echo second >thesis; remuda put thesis thesis; {BACKUP}; sed -i s/first-text/rotten-bit/ saved/blocks/*.pack"
+    ));
+    lab.site.says(&format!("{BACKUP} --verify"), 1, "the new backup is whole, but backup 1 of");
+    lab.site.prints(NUMBERS, "1 damaged,2 whole,3 whole\n");
+}
+
+#[test]
 fn a_refill_passes_over_a_bad_sector_and_restores_raised_replicas() {
     let lab = Lab::start(3, Equipment::default());
     lab.site.ok(&format!(
