@@ -48,7 +48,7 @@ impl RingChange {
         let mut report = asked.clone();
         let mut obstacles = (self.action == RingAction::Sweep).then(Obstacles::default);
         while !report.is_done(self.action, self.version, &asked) {
-            obstacles.iter_mut().try_for_each(|it| it.watch(client, note))?;
+            obstacles.iter_mut().try_for_each(|it| it.watch(client, &report, note))?;
             show(&report);
             pause(POLL_INTERVAL, stop)?;
             report = client.ring_status()?;
@@ -56,6 +56,9 @@ impl RingChange {
         Ok(report)
     }
 }
+
+/// The silence after which a storage node counts as the reason of a wait.
+const AWAY: Duration = Duration::from_secs(10);
 
 /// Says why a sweep waits.
 #[derive(Debug, Default)]
@@ -67,7 +70,12 @@ struct Obstacles {
 
 impl Obstacles {
     /// Fails if only a person can let the sweep go on.
-    fn watch(&mut self, client: &Client, note: &mut dyn FnMut(&str)) -> Result<()> {
+    fn watch(
+        &mut self,
+        client: &Client,
+        report: &RingReport,
+        note: &mut dyn FnMut(&str),
+    ) -> Result<()> {
         let (state, examples) = client.loss_state()?;
         let is_new = state.checked_index > *self.first_check.get_or_insert(state.checked_index);
         let awaited = if (1..4).contains(&{ state.format }) {
@@ -75,7 +83,10 @@ impl Obstacles {
         } else if state.is_backing_up == 1 {
             "the running backup has ended".to_owned()
         } else if !is_new || state.is_incomplete == 0 {
-            return Ok(());
+            let is_away = |silent: Duration| silent > AWAY;
+            let away = report.nodes.iter().find(|node| node.silent.is_some_and(is_away));
+            let Some(away) = away else { return Ok(()) };
+            format!("storage node {} answers again; see `remuda health`", away.node)
         } else if state.away_count > 0 {
             format!("the data of {examples} is back; see `remuda check`")
         } else {

@@ -67,7 +67,10 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
         // Read first, so that a `put` to the old name in between is not removed.
         let old = moved.map(|old| cluster.client().name(old)).transpose().or_fail()?;
         let stored = cluster.keep(&outputs, name, replicas)?;
-        old.map(|old| cluster.client().remove_unchanged(&old)).transpose().or_fail()?;
+        let removed = old.map(|old| cluster.client().remove_unchanged(&old)).transpose().or_fail();
+        removed.map_err(|failure| {
+            failure.hint(format!("name:{name} is now a copy, and the old name stays"))
+        })?;
         (stored.file, stored.notes)
     } else {
         // A wrong path is reported even if no cluster is found.

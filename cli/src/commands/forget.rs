@@ -97,6 +97,9 @@ fn select(cluster: &Cluster, flags: &Forget) -> Result<Vec<JobStatus>, Failure> 
             return Err(Failure::usage(format!("none of your jobs has the name {name:?}")));
         }
     }
+    if flags.keep.is_some() || flags.older_than.is_some() {
+        in_use.extend(reused_behind_newer(cluster, &jobs));
+    }
     if let Some(kept_count) = flags.keep {
         // Failed runs must not push out the last good one.
         let mut done_counts = BTreeMap::<String, u32>::new();
@@ -114,6 +117,18 @@ fn select(cluster: &Cluster, flags: &Forget) -> Result<Vec<JobStatus>, Failure> 
     }
     jobs.retain(|job| job.state.is_final() && !in_use.contains(&job.job));
     Ok(jobs)
+}
+
+/// Returns the jobs that a name means, because they were reused after a newer job got that name. Without
+/// them, the name would lead to other results.
+fn reused_behind_newer(cluster: &Cluster, newest_first: &[JobStatus]) -> Vec<Uuid> {
+    let mut names = BTreeSet::from([""]);
+    let newest = newest_first.iter().filter(|job| names.insert(&job.name));
+    let reused = newest.filter_map(|job| {
+        let meant = cluster.job(&job.name).and_then(|meant| meant.whole_job()).ok()?.id();
+        (meant != job.job).then_some(meant)
+    });
+    reused.collect()
 }
 
 fn list(jobs: &[JobStatus], as_json: bool) -> Result<(), Failure> {

@@ -4,6 +4,7 @@ use client::internal::Code;
 use node::display::{format_bytes, span};
 use proto::time::Duration;
 use remuda::flags::OutputArgs;
+use remuda::view::Removed;
 use terminal::connect::cluster;
 use terminal::failure::Failure;
 use terminal::output::human::Table;
@@ -16,7 +17,8 @@ const ROWS: usize = 40;
 
 /// Runs `remuda df --usage`.
 pub(super) fn usage(flags: &OutputArgs) -> Result<(), Failure> {
-    let space = cluster(&flags.cluster_args)?.space_use()?;
+    let cluster = cluster(&flags.cluster_args)?;
+    let space = cluster.space_use()?;
     if flags.json {
         return json::print(&space);
     }
@@ -32,6 +34,10 @@ pub(super) fn usage(flags: &OutputArgs) -> Result<(), Failure> {
     }
     let total = format!("{} in all, for each replica\n", format_bytes(space.bytes));
     output::print(&format!("{}\n{}{}{total}", owners.render(), items.render(), rest(count)))?;
+    // Masters before format 5 keep nothing.
+    if let count @ 1.. = cluster.removed().unwrap_or_default().len() {
+        output::print(&format!("besides, `remuda undo` holds {count} removed names and jobs\n"))?;
+    }
     if space.is_incomplete {
         output::note(
             Code::DataAtRisk,
@@ -46,6 +52,15 @@ pub(super) fn undo(flags: &Undo) -> Result<(), Failure> {
     let cluster = cluster(&flags.listing.cluster_args)?;
     if let Some(source) = &flags.source {
         let back = cluster.undo(source)?;
+        let is_namesake = |other: &&Removed| other.file.is_none() && other.name == back.name;
+        if back.file.is_none()
+            && !back.name.is_empty()
+            && let count @ 1.. = cluster.removed()?.iter().filter(is_namesake).count()
+        {
+            let text =
+                format!("{count} more forgotten jobs have that name; `remuda undo` lists them");
+            output::note(Code::NextStep, &text);
+        }
         return if flags.listing.json {
             json::print(&[back])
         } else {

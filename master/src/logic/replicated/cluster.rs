@@ -333,9 +333,6 @@ impl Cluster {
             }
             Command::EmptyTrash { until_us } => {
                 self.empty_trash(until_us);
-                if until_us == u64::MAX && !self.is_deletion_paused() {
-                    self.collections.ask();
-                }
                 Output::Noted
             }
             Command::Check => {

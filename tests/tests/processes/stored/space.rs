@@ -37,9 +37,20 @@ fn a_node_keeps_to_its_capacity_and_removed_data_gives_way() {
     lab.serve("storage-1", "REMUDA_STORAGE_CAPACITY_BYTES=41943040");
     lab.site.await_ok("remuda df | grep -w ok");
     lab.site.ok("for it in a b; do head -c 25M /dev/urandom >$it; done; remuda put a a; remuda df | grep '40.0 MiB'");
-    lab.site.ok("remuda rm a; remuda undo a; remuda rm a; ! remuda put b b");
+    lab.site.ok("echo new >new; remuda put new >unnamed; remuda rm a; remuda undo a; remuda rm a; ! remuda put b b");
+    lab.site.await_ok("! remuda undo | grep name:a");
+    lab.site.ok("sleep 8; remuda cat $(cat unnamed); remuda cluster setting sweep_period_s 2");
     lab.site.await_ok("remuda put b b");
     lab.site.ok("remuda cat name:b | cmp - b; ! remuda undo a");
+}
+
+#[test]
+fn a_rule_for_forgetting_spares_the_reused_job_that_a_name_means() {
+    Cluster::small().prints(
+        "for text in old A B A; do submit --name fit --reuse -- echo $text; done
+         remuda forget fit --keep 1 | wc -l; remuda logs fit --stdout",
+        "1\nA\n",
+    );
 }
 
 #[test]

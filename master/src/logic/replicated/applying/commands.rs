@@ -291,8 +291,8 @@ pub enum Command {
     Damaged,
     /// Starts a check of the stored data, without a new round of garbage collection. Format 4.
     Check,
-    /// Gives up the names and jobs that were removed up to a log time. With 2^64 - 1, storage is short, and
-    /// garbage collection begins at once. Format 5.
+    /// Gives up the names and jobs that were removed up to a log time. It asks for no early round, which would
+    /// delete new uploads that have no name yet. Format 5.
     EmptyTrash {
         until_us: u64,
     },
