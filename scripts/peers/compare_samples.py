@@ -21,6 +21,7 @@ import time
 import urllib.request
 
 import compare_flows
+import compare_lab
 import compare_models
 import compare_pipeline
 from measuring import CPUS, cluster, peak_mib, run, run_snakemake
@@ -202,6 +203,7 @@ def long_stages() -> None:
 
 CASES = {
     **compare_pipeline.CASES,
+    **compare_lab.CASES,
     "samples": lambda: one_more_sample(10_000, True),
     "many-samples": lambda: one_more_sample(100_000, False),
     "flow": lambda: compare_flows.one_more_lane(1_000, True),
