@@ -453,6 +453,7 @@ impl Graph {
         }
         self.notes.push(Code::UnseenFile, unseen::unsent_files(step, &self.flow.folder, &paths));
         self.notes.push(Code::UnseenFile, unseen::make_without_times(step));
+        self.notes.push(Code::LinkedInput, unseen::walked_link(step, &paths));
         Ok(())
     }
 
@@ -504,15 +505,7 @@ impl Graph {
                 }
             }
         }
-        let text = spec.words.join(" ");
-        let uses_item =
-            ["file", "input:file", "path", "line"].iter().any(|name| step.used.contains(*name));
-        let has_items = spec.keys.has("each-file") || spec.keys.has("each-line");
-        if has_items
-            && !uses_item
-            && let Some(form) =
-                ["{}", "{.}", "{/}", "{//}", "{/.}"].iter().find(|form| text.contains(**form))
-        {
+        if let Some(form) = unseen::placeholder_of_run(step) {
             return Err(spec
                 .keys
                 .wrong(

@@ -1,13 +1,15 @@
-//! Finds what a step's command expects of the project's folder, and would silently miss in a task's own.
+//! Finds what a step's command expects, and would silently miss in a task's own folder.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use node::text::first_few;
+use proto::flow::INPUTS_FOLDER;
 
 use super::spec::tidy;
 use super::step::{Step, may_overlap};
+use crate::submission::input_links::{follows_no_link, simple_commands};
 
 /// Splits a command roughly as a shell would.
 pub(super) fn words_of(step: &Step) -> impl Iterator<Item = &str> {
@@ -71,4 +73,32 @@ pub(super) fn make_without_times(step: &Step) -> Option<String> {
             step.spec.name
         )
     })
+}
+
+/// Returns a note for a step that walks one of the links in its folder.
+pub(super) fn walked_link(step: &Step, included: &BTreeSet<String>) -> Option<String> {
+    let text = step.spec.words.join(" ");
+    let is_link =
+        |word: &&str| *word == INPUTS_FOLDER || !word.contains('/') && included.contains(*word);
+    let mut walks = simple_commands(&text).filter(|words| follows_no_link(words));
+    let link = walks.find_map(|words| words.into_iter().find(is_link))?;
+    (!step.spec.keys.has("writable-inputs")).then(|| {
+        format!("in the tasks of {}, {link} is a link: give tar -h, or find -L", step.spec.name)
+    })
+}
+
+/// Returns a placeholder of `remuda run` by which a step seems to mean its item, since nothing else does.
+pub(super) fn placeholder_of_run(step: &Step) -> Option<&'static str> {
+    let has_items = step.spec.keys.has("each-file") || step.spec.keys.has("each-line");
+    let uses_item = step
+        .used
+        .iter()
+        .any(|name| name.starts_with("input") || ["file", "path", "line"].contains(&name.as_str()));
+    let has_own_braces = words_of(step).chain([step.spec.words[0].as_str()]).any(|word| {
+        ["find", "xargs", "parallel", "jq", "perl", "awk"].contains(&word)
+            || word.starts_with("python")
+    });
+    let text = step.spec.words.join(" ");
+    let found = ["{}", "{.}", "{/}", "{//}", "{/.}"].into_iter().find(|form| text.contains(form));
+    found.filter(|_| has_items && !uses_item && !has_own_braces)
 }

@@ -172,7 +172,7 @@ impl ResolvedCommand {
         for followed in &self.followed {
             check_same_tasks(&draft.tasks()?, &followed.tasks, &followed.name)?;
         }
-        command.add_notes(&draft, &mut notes)?;
+        command.add_notes(&draft, &self.dependencies.results, &mut notes)?;
         Ok(CheckedCommand {
             draft,
             dependencies: self.dependencies.clone(),

@@ -274,6 +274,13 @@ impl CheckedDraft {
             .extend(program.map(|it| (PROGRAM_VARIABLE.into(), it.to_string())));
     }
 
+    /// Returns the text of the program, if the job carries a script.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn script(&self) -> Vec<u8> {
+        self.draft.script(local_start(self.options(), self.labels()))
+    }
+
     /// Makes the content of local scripts that the command names by absolute paths a part of the job.
     pub fn count_named_scripts(&mut self) {
         // An image has files of its own at those paths.

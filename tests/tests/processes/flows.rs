@@ -303,11 +303,11 @@ fn what_a_task_would_miss_of_the_project_is_named_and_its_tools_count() {
     prints(
         r#"mkdir bin; printf '#!/bin/sh\necho 1\n' >bin/tool; chmod +x bin/tool; PATH=$PWD/bin:$PATH
         echo a | tee ids.txt x.bam >/dev/null; touch -d 2020-01-01 x.bam.bai
-        step count 'echo $(wc -l <ids.txt) >n.txt; : tool make' 'input = "x.bam"'
-        flow; grep -o -e 'do not see ids.txt:' -e 'x.bam.bai$' -e 'give it -B' said | sort
+        step count 'echo $(wc -l <ids.txt) >n.txt; : tool make; find inputs -type f' 'input = "x.bam"'
+        flow; grep -o -e 'do not see ids.txt:' -e 'x.bam.bai$' -e 'give it -B' -e 'inputs is a link' said | sort
         echo 'echo 2' >>bin/tool; new
         begin; step each 'echo {}' 'each-file = "*.txt"'; flow"#,
-        "do not see ids.txt:\ngive it -B\nx.bam.bai\ncount: 1 to run\nexit 2\n",
+        "do not see ids.txt:\ngive it -B\ninputs is a link\nx.bam.bai\ncount: 1 to run\nexit 2\n",
     );
 }
 

@@ -57,6 +57,17 @@ fn find_and_tar_see_the_files_of_input_folders() {
 }
 
 #[test]
+fn a_walk_that_would_miss_a_single_file_is_named_and_writable_inputs_mend_it() {
+    with_results().prints(
+        r#"pack='tar -c -C $REMUDA_INPUTS p | tar -tv | cut -c1'
+        remuda submit --dry-run --input p=job:made/0/stdout -- sh -c "$pack" 2>&1 | grep -o 'p is a link'
+        echo a >a.txt; remuda submit --wait --writable-inputs --input p=a.txt --input q=job:made/0 -- sh -c "$pack" 2>&1 | grep -c link || :
+        remuda logs last --stdout"#,
+        "p is a link\n0\n-\n",
+    );
+}
+
+#[test]
 fn a_task_makes_hard_links_to_small_job_inputs() {
     let cluster = with_results();
     let steps = "ln -L $REMUDA_INPUTS/p x.gz; zcat <x.gz | wc -l";
