@@ -1,13 +1,16 @@
 //! `remuda access` and `remuda revoke`: list and change the access list of a closed cluster.
 
+use std::collections::BTreeSet;
+
 use client::internal::Code;
 use node::display::span;
+use node::text::first_few;
 use proto::messages::owner::OwnerSet;
 use proto::messages::space::OwnerTransfer;
 use proto::time::Duration;
 use remuda::admin;
 use remuda::blocking::Cluster;
-use remuda::view::{AccessKey, KeyState};
+use remuda::view::{AccessKey, JobFilter, KeyState};
 use terminal::connect::{OrFail, cluster, connect};
 use terminal::failure::Failure;
 use terminal::output::human::Table;
@@ -85,7 +88,23 @@ pub(super) fn set(flags: &SetPerson) -> Result<(), Failure> {
 /// Runs `remuda access hand-over`.
 pub(super) fn hand_over(flags: &HandOver) -> Result<(), Failure> {
     let parts = [flags.from.as_bytes(), flags.to.as_bytes()];
-    connect(&flags.cluster_args)?.ask(&OwnerTransfer::default(), &parts).or_fail().map(drop)
+    let cluster = cluster(&flags.cluster_args)?;
+    let jobs = cluster.jobs(JobFilter::All, usize::MAX)?.jobs;
+    let names_of = |owner: &str| {
+        let named = jobs.iter().filter(|job| job.owner == owner && !job.name.is_empty());
+        BTreeSet::from_iter(named.map(|job| job.name.clone()))
+    };
+    let shared = Vec::from_iter(&names_of(&flags.from) & &names_of(&flags.to));
+    cluster.client().ask(&OwnerTransfer::default(), &parts).or_fail()?;
+    if !shared.is_empty() {
+        let text = format!(
+            "{} has jobs named {} too; each name now means the newest job of both",
+            flags.to,
+            first_few(shared)
+        );
+        output::note(Code::OtherOwner, &text);
+    }
+    Ok(())
 }
 
 /// Runs `remuda token new`.

@@ -79,6 +79,8 @@ fn the_use_of_space_shows_what_a_removal_frees_and_revoked_data_can_be_handed_ov
         "anna 6.0 MiB 4.0 MiB bob 2.0 MiB 0 B name:folder 4.0 MiB 2.0 MiB name:file 2.0 MiB 0 B name:raw 2.0 MiB 0 B\n",
     );
     site.says("as bob remuda access hand-over anna bob", 1, "admin");
-    site.ok("! as bob remuda rm raw; remuda access hand-over anna bob; as bob remuda rm raw; as bob remuda forget fit");
+    site.ok("! as bob remuda rm raw; as bob remuda submit --name fit --wait -- true");
+    site.says("remuda access hand-over anna bob", 0, "bob has jobs named fit too");
+    site.ok("as bob remuda rm raw; as bob remuda forget fit");
     site.says("remuda access hand-over anna bob", 1, "has no names and no jobs");
 }
