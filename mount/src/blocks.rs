@@ -4,6 +4,8 @@
 //! to disk. Every read from the disk is checked: a whole block against its digest, and a part against
 //! checksums that this process took from verified content.
 
+mod ranges;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -31,6 +33,9 @@ use crate::thread_pool::{LONGEST_WAIT, ThreadPool, Timeliness};
 /// The size of the memory cache, which holds blocks being read and blocks that the disk could not
 /// take. 16 full blocks is an estimate.
 const RECENT_BYTES: u64 = 64 << 20;
+
+/// The memory for pieces of blocks. The kernel caches the pages that were read, so this only serves their neighbours.
+const PIECES_BYTES: u64 = 16 << 20;
 
 /// The maximum number of waiting readers. The kernel sends at most one request per reading thread,
 /// plus some for read-ahead, so this only guards against a faulty kernel.
@@ -97,6 +102,8 @@ struct State {
     /// The time at which storage last delivered a block.
     last_arrival: Instant,
     recent: Lru<BlockName, Bytes>,
+    /// The pieces of scattered reads, by their block, the length that is claimed for it, and their offset.
+    pieces: Lru<(BlockId, usize, usize), Bytes>,
     on_disk: DiskIndex,
     /// The blocks that were not written to disk, because they are at hand.
     passed: Lru<BlockName, ()>,
@@ -151,6 +158,7 @@ impl Blocks {
             waiting_count: 0,
             last_arrival: Instant(0),
             recent: Lru::new(RECENT_BYTES),
+            pieces: Lru::new(PIECES_BYTES),
             on_disk,
             passed: Lru::new(PASSED_BLOCKS),
             adopted: Lru::new(limit / ADOPTED_PART),
@@ -385,11 +393,9 @@ impl Blocks {
             // Another thread is fetching the block or already has.
             _ => false,
         });
-        // While blocks arrive, storage is only slow.
-        let is_stalled = self.clock.now().since(state.last_arrival) > LONGEST_WAIT;
         drop(state);
         let refuse = |name: &BlockName| self.answer(*name, &Err(Refusal::Unavailable));
-        if begun == Timeliness::Late && is_stalled {
+        if begun == Timeliness::Late && self.is_stalled() {
             for name in &names {
                 tracing::warn!(block = %name.block, "a block cannot be read: others took too long");
                 refuse(name);
@@ -417,6 +423,11 @@ impl Blocks {
             new.into_iter().partition(|(_, content)| content.len() <= SHARED_BYTES);
         self.keep(&small);
         large.chunks(1).for_each(|one| self.keep(one));
+    }
+
+    /// Returns true if nothing has arrived for long. While blocks arrive, storage is only slow.
+    fn is_stalled(&self) -> bool {
+        self.clock.now().since(self.state().last_arrival) > LONGEST_WAIT
     }
 
     fn has_passed_before(&self, name: BlockName) -> bool {
@@ -449,18 +460,21 @@ impl Blocks {
                 self.counters.fetched_bytes.fetch_add(content.len() as u64, Ordering::Relaxed);
                 give(name, Ok(content), true);
             }
-            Err(error) => {
-                tracing::warn!(block = %name.block, %error, "a block cannot be read");
-                // A block that a tree references must exist; callers turn `NoEntry` into a failure
-                // then.
-                let is_absent = matches!(error, RemoteError::Absent);
-                if !is_absent {
-                    self.counters.failed.fetch_add(1, Ordering::Relaxed);
-                }
-                let refusal = if is_absent { Refusal::NoEntry } else { Refusal::Unavailable };
-                give(name, Err(refusal), false);
-            }
+            Err(error) => give(name, Err(self.refusal(name, &error)), false),
         });
+    }
+
+    /// Reports that a block was not fetched, and returns the answer for its readers.
+    fn refusal(&self, name: BlockName, error: &RemoteError) -> Refusal {
+        tracing::warn!(block = %name.block, %error, "a block cannot be read");
+        match error {
+            // A block that a tree references must exist; callers turn `NoEntry` into a failure then.
+            RemoteError::Absent => Refusal::NoEntry,
+            RemoteError::Failed(_) => {
+                self.counters.failed.fetch_add(1, Ordering::Relaxed);
+                Refusal::Unavailable
+            }
+        }
     }
 
     fn read_from_disk(&self, name: BlockName, place: &CacheLocation) -> Option<Vec<u8>> {

@@ -6,7 +6,7 @@
 //! eviction.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufWriter, ErrorKind, IoSlice, Seek, SeekFrom, Write};
+use std::io::{self, BufWriter, ErrorKind, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +15,6 @@ use bytemuck::{Pod, Zeroable};
 use bytes::Bytes;
 use proto::ids::BlockId;
 use rustix::fs::{AtFlags, CWD, FlockOperation, linkat};
-use rustix::io::ReadWriteFlags;
 
 use crate::logic::disk::{BlockFile, BlockName, CacheLocation};
 
@@ -44,13 +43,6 @@ struct Tail {
     entry_count: u32,
     magic: u32,
 }
-
-/// Linux's `RWF_DONTCACHE` (since 6.14): written pages are dropped once they reach the disk.
-const UNCACHED: ReadWriteFlags = ReadWriteFlags::from_bits_retain(0x80);
-
-/// The size from which blocks are written with `UNCACHED`. Smaller blocks are likely to be read
-/// back in parts. The value is an estimate.
-const UNCACHED_BYTES: usize = 1 << 20;
 
 /// An error in opening the cache folder.
 #[derive(Debug, thiserror::Error)]
@@ -227,13 +219,13 @@ impl Cache {
 }
 
 fn write_blocks(file: &File, blocks: &[(BlockName, Bytes)]) -> io::Result<()> {
-    let written = match blocks {
-        [(_, only)] => write_uncached(file, only),
-        _ => 0,
-    };
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, file);
-    for (_, content) in blocks {
-        out.write_all(content.get(written..).unwrap_or_default())?;
+    if let [(_, only)] = blocks {
+        // The mount's own pages already hold a large block, so it needs no place in the page cache.
+        node::direct::write_all_at(file, only, 0)?;
+        out.seek(SeekFrom::End(0))?;
+    } else {
+        blocks.iter().try_for_each(|(_, content)| out.write_all(content))?;
     }
     for (name, content) in blocks {
         let length = u32::try_from(content.len()).map_err(io::Error::other)?;
@@ -243,31 +235,6 @@ fn write_blocks(file: &File, blocks: &[(BlockName, Bytes)]) -> io::Result<()> {
     let entry_count = u32::try_from(blocks.len()).map_err(io::Error::other)?;
     out.write_all(bytemuck::bytes_of(&Tail { entry_count, magic: MAGIC }))?;
     out.flush()
-}
-
-/// Writes a large block without keeping it in the page cache, because the mount's pages already
-/// hold it. Returns the bytes written.
-///
-/// The caller writes the rest normally. That covers systems without support for the flag, and
-/// surfaces any write error.
-fn write_uncached(mut file: &File, content: &[u8]) -> usize {
-    if content.len() < UNCACHED_BYTES {
-        return 0;
-    }
-    let mut written = 0;
-    while written < content.len() {
-        let rest = [IoSlice::new(content.get(written..).unwrap_or_default())];
-        match rustix::io::pwritev2(file, &rest, written as u64, UNCACHED) {
-            Ok(count) if count > 0 => written += count,
-            Err(rustix::io::Errno::INTR) => {}
-            Ok(_) | Err(_) => break,
-        }
-    }
-    match file.seek(SeekFrom::Start(written as u64)) {
-        Ok(_) => written,
-        // The file position is still 0, so the caller rewrites everything.
-        Err(_) => 0,
-    }
 }
 
 #[cfg(test)]
@@ -320,7 +287,7 @@ mod tests {
     fn large_blocks_round_trip() {
         let place = tempfile::tempdir().unwrap();
         let (cache, _lock, _) = Cache::open(place.path()).unwrap();
-        for length in [UNCACHED_BYTES - 1, UNCACHED_BYTES, (4 << 20) - 77] {
+        for length in [(1 << 20) - 1, 1 << 20, (4 << 20) - 77] {
             let content: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
             let file = write(&cache, &[block(1, &content)]);
             let whole = CacheLocation {

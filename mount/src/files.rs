@@ -21,6 +21,7 @@ use crate::blocks::{Blocks, part_of};
 use crate::logic::disk::BlockName;
 use crate::logic::lru::Lru;
 use crate::logic::read_ahead::ReadAhead;
+use crate::logic::scatter::Scatter;
 use crate::logic::tree::Tree;
 use crate::refusal::Refusal;
 use crate::remote_store::{RemoteError, RemoteStore};
@@ -51,6 +52,13 @@ struct Piece {
     part: Range<usize>,
 }
 
+/// The way in which a file is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pattern {
+    Sequential,
+    Scattered,
+}
+
 #[derive(Default)]
 struct Waiting(BTreeMap<FileId, Vec<TreeThen>>);
 
@@ -71,6 +79,7 @@ pub(crate) struct Files {
     trees: Mutex<Lru<FileId, Arc<Tree>>>,
     waiting: Mutex<Waiting>,
     ahead: Mutex<ReadAhead<FileId>>,
+    scatter: Mutex<Scatter>,
     resolvers: ThreadPool,
 }
 
@@ -92,6 +101,7 @@ impl Files {
             trees: Mutex::new(Lru::new(TREES_BYTES)),
             waiting: Mutex::default(),
             ahead: Mutex::new(ReadAhead::new(0, AHEAD_BLOCKS, AHEAD_FILES)),
+            scatter: Mutex::default(),
             resolvers,
         }
     }
@@ -304,13 +314,37 @@ impl Files {
         range: Range<u64>,
         then: impl FnOnce(Result<Bytes, Refusal>) + Send + 'static,
     ) {
+        self.read_as(Pattern::Sequential, file, length, range, then);
+    }
+
+    /// Like [`Files::read`], for a program's own read. If that is scattered, no whole block is fetched.
+    pub(crate) fn read_for_program(
+        self: &Arc<Files>,
+        file: FileId,
+        length: u64,
+        range: Range<u64>,
+        then: impl FnOnce(Result<Bytes, Refusal>) + Send + 'static,
+    ) {
+        let is_scattered = lock(&self.scatter).read(file, length, &range);
+        let pattern = if is_scattered { Pattern::Scattered } else { Pattern::Sequential };
+        self.read_as(pattern, file, length, range, then);
+    }
+
+    fn read_as(
+        self: &Arc<Files>,
+        pattern: Pattern,
+        file: FileId,
+        length: u64,
+        range: Range<u64>,
+        then: impl FnOnce(Result<Bytes, Refusal>) + Send + 'static,
+    ) {
         let range = range.start.min(length)..range.end.min(length);
         if range.is_empty() {
             return then(Ok(Bytes::new()));
         }
         if let Some(pieces) = self.known_pieces(file, length, &range) {
-            self.read_pieces(pieces, Bytes::new(), Box::new(then));
-            return self.read_ahead(file, length, &range);
+            self.read_pieces(pattern, pieces, Bytes::new(), Box::new(then));
+            return self.read_ahead(pattern, file, length, &range);
         }
         let files = Arc::clone(self);
         let reader = Reader(Some(then));
@@ -321,8 +355,8 @@ impl Files {
             match files.known_pieces(file, length, &range) {
                 Some(pieces) => {
                     let then = move |bytes| reader.answer(bytes);
-                    files.read_pieces(pieces, Bytes::new(), Box::new(then));
-                    files.read_ahead(file, length, &range);
+                    files.read_pieces(pattern, pieces, Bytes::new(), Box::new(then));
+                    files.read_ahead(pattern, file, length, &range);
                 }
                 // The manifest was evicted immediately.
                 None => reader.answer(Err(Refusal::Unavailable)),
@@ -332,32 +366,68 @@ impl Files {
 
     fn read_pieces(
         self: &Arc<Files>,
+        pattern: Pattern,
         mut pieces: VecDeque<Piece>,
         mut so_far: Bytes,
         then: ReadThen,
     ) {
         while let Some(piece) = pieces.pop_front() {
-            if let Some(part) = self.blocks.try_read(piece.name, piece.length, &piece.part) {
+            let Piece { name, length, ref part } = piece;
+            let cached = self.blocks.try_read(name, length, part);
+            if let Some(part) =
+                cached.or_else(|| self.blocks.try_read_range(name.block, length, part))
+            {
                 so_far = joined(so_far, part);
                 continue;
             }
             let files = Arc::clone(self);
-            return self.blocks.fetch(piece.wanted(), move |fetched| {
-                let part = fetched.and_then(|content| {
-                    check_length(&piece, content.len())?;
-                    part_of(&content, &piece.part).ok_or(Refusal::Failed)
-                });
-                match part {
-                    Ok(part) => files.read_pieces(pieces, joined(so_far, part), then),
-                    Err(refusal) => then(Err(fault(refusal))),
-                }
-            });
+            let go_on = move |part| match part {
+                Ok(part) => files.read_pieces(pattern, pieces, joined(so_far, part), then),
+                Err(refusal) => then(Err(fault(refusal))),
+            };
+            let is_range_enough = pattern == Pattern::Scattered
+                && !self.blocks.is_cached_or_pending(name)
+                && lock(&self.scatter).allow_range(name.block);
+            if !is_range_enough {
+                return self.fetch_block_of(piece, go_on);
+            }
+            let files = Arc::clone(self);
+            let reader = Reader(Some(go_on));
+            return self.blocks.fetch_range(
+                name.block,
+                length,
+                part.clone(),
+                move |part| match part {
+                    Some(part) => reader.answer(part),
+                    None => files.fetch_block_of(piece, move |part| reader.answer(part)),
+                },
+            );
         }
         then(Ok(so_far));
     }
 
-    fn read_ahead(self: &Arc<Files>, file: FileId, length: u64, range: &Range<u64>) {
-        if length <= BLOCK_BYTES as u64 {
+    /// Fetches the whole block of a piece, and passes the piece to `then`.
+    fn fetch_block_of(
+        &self,
+        piece: Piece,
+        then: impl FnOnce(Result<Bytes, Refusal>) + Send + 'static,
+    ) {
+        self.blocks.fetch(piece.wanted(), move |fetched| {
+            then(fetched.and_then(|content| {
+                check_length(&piece, content.len())?;
+                part_of(&content, &piece.part).ok_or(Refusal::Failed)
+            }));
+        });
+    }
+
+    fn read_ahead(
+        self: &Arc<Files>,
+        pattern: Pattern,
+        file: FileId,
+        length: u64,
+        range: &Range<u64>,
+    ) {
+        if pattern == Pattern::Scattered || length <= BLOCK_BYTES as u64 {
             return;
         }
         let Some(manifest) = lock(&self.manifests).get(&file).map(|known| Arc::clone(known)) else {

@@ -31,8 +31,11 @@ use crate::view::View;
 /// The default number of threads that receive kernel requests.
 pub const THREADS: usize = 4;
 
-/// The number of threads that fetch blocks, estimated to keep several storage nodes busy.
-const FETCHERS: usize = 16;
+/// The fewest threads that fetch blocks, estimated to keep several storage nodes busy.
+const LEAST_FETCHERS: usize = 16;
+
+/// The number of them for each thread that verifies blocks. They mostly wait, each for up to one large block.
+const FETCHERS_PER_VERIFIER: usize = 4;
 
 /// The number of threads that resolve lookups.
 const RESOLVERS: usize = 8;
@@ -120,7 +123,8 @@ impl Mount {
         let origin: Arc<dyn RemoteStore> = Arc::new(Cluster { client, results });
         let workers =
             |name, threads| ThreadPool::start(name, threads, QUEUED).map_err(MountError::Thread);
-        let fetchers = workers("mount-fetch", FETCHERS)?;
+        let fetcher_count = LEAST_FETCHERS.max(FETCHERS_PER_VERIFIER * node::cores::threads());
+        let fetchers = workers("mount-fetch", fetcher_count)?;
         let limit = config.cache_bytes;
         let blocks = Blocks::new(cache, found, limit, Arc::clone(&origin), fetchers);
         let files = Files::new(Arc::new(blocks), origin, workers("mount-lookup", RESOLVERS)?);

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::iter::once_with;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use client::logic::session::CallFailure;
 use client::logic::transfer::TransferError;
 use client::{Client, ClientError, Named};
 use proto::description::{Input, InputSource};
-use proto::ids::{FileId, JobId};
+use proto::ids::{BlockId, FileId, JobId};
 use proto::status::ErrorCode;
 use proto::time::Duration;
 
@@ -54,6 +55,17 @@ pub(crate) trait RemoteStore: Send + Sync {
     /// without waiting for the others.
     fn blocks(&self, names: &[BlockName], lengths: &Lengths, give: BlockCallback<'_>);
 
+    /// Fetches and verifies a range of a block of content that has `length` bytes. Returns `None` if the
+    /// block can only be had whole.
+    fn range(
+        &self,
+        _block: BlockId,
+        _length: usize,
+        _range: Range<usize>,
+    ) -> Option<Result<Bytes, RemoteError>> {
+        None
+    }
+
     /// Returns true if fetching a block of this length again costs about as much as caching it.
     fn is_at_hand(&self, _name: BlockName, _length: usize) -> bool {
         false
@@ -82,7 +94,7 @@ impl RemoteStore for Cluster {
         let mut begun = VecDeque::new();
         let mut of_results = Vec::new();
         let begin = |name: BlockName| {
-            self.client.begin_block(name.block, Some(name.kind()), lengths.get(&name).copied())
+            self.client.begin_shared_block(name.block, name.kind(), lengths.get(&name).copied())
         };
         for &name in names {
             match self.results.with(name.block) {
@@ -92,11 +104,12 @@ impl RemoteStore for Cluster {
         }
         for (name, trees) in of_results {
             // Other results, or a stored file, may have the same content.
-            let from_trees = trees.iter().map(|tree| tree.block(&self.client, name.block));
+            let from_trees =
+                trees.iter().map(|tree| tree.block(&self.client, name.block).map(Bytes::from));
             let mut tries = from_trees.chain(once_with(|| begin(name).wait()?));
             let Some(first) = tries.next() else { continue };
             let found = first.or_else(|error| tries.find(Result::is_ok).unwrap_or(Err(error)));
-            give(name, found.map(Bytes::from).map_err(RemoteError::from));
+            give(name, found.map_err(RemoteError::from));
         }
         while let Some((name, mut block)) = begun.pop_front() {
             let fetched = match block.wait_for(if begun.is_empty() { LAST_TURN } else { TURN }) {
@@ -107,8 +120,21 @@ impl RemoteStore for Cluster {
                 }
                 Err(closed) => Err(closed.into()),
             };
-            give(name, fetched.map(Bytes::from).map_err(RemoteError::from));
+            give(name, fetched.map_err(RemoteError::from));
         }
+    }
+
+    fn range(
+        &self,
+        block: BlockId,
+        length: usize,
+        range: Range<usize>,
+    ) -> Option<Result<Bytes, RemoteError>> {
+        // A block that lies within a job's results is not stored under its own UUID.
+        self.results.with(block).is_empty().then(|| {
+            let fetched = self.client.begin_block_range(block, length, range).wait();
+            Ok(fetched.map_err(ClientError::from)??)
+        })
     }
 
     fn is_at_hand(&self, name: BlockName, length: usize) -> bool {

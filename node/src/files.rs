@@ -82,6 +82,11 @@ pub trait File: Send + Sync {
     /// Any OS error. Some bytes may have been written.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
+    /// Like [`File::write_all_at`], for bytes that are large and need no place in the page cache.
+    fn write_direct_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.write_all_at(bytes, offset)
+    }
+
     /// Makes all earlier writes survive a power loss (`fdatasync`).
     ///
     /// # Errors
@@ -237,21 +242,14 @@ impl File for RealFile {
         Ok(read)
     }
 
-    // Reads into spare capacity to avoid zeroing it first.
     fn append_at(&self, buffer: &mut Vec<u8>, length: usize, offset: u64) -> io::Result<()> {
-        let begin = buffer.len();
-        buffer.reserve_exact(length);
-        while buffer.len() < begin + length {
-            let at = offset + (buffer.len() - begin) as u64;
-            match rustix::io::pread(&self.file, rustix::buffer::spare_capacity(buffer), at) {
-                Ok(0) => break,
-                Ok(_) | Err(rustix::io::Errno::INTR) => {}
-                Err(error) => return Err(named("read", &self.path, &error.into())),
-            }
-        }
-        // The spare capacity may have exceeded `length`.
-        buffer.truncate(begin + length);
-        Ok(())
+        append_at(&self.file, buffer, length, offset)
+            .map_err(|error| named("read", &self.path, &error))
+    }
+
+    fn write_direct_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        crate::direct::write_all_at(&self.file, bytes, offset)
+            .map_err(|error| named("write", &self.path, &error))
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
@@ -272,16 +270,34 @@ impl File for RealFile {
     }
 }
 
+/// Does what [`File::append_at`] says. Reads into spare capacity, to avoid zeroing it first.
+pub fn append_at(
+    file: &fs::File,
+    buffer: &mut Vec<u8>,
+    length: usize,
+    offset: u64,
+) -> io::Result<()> {
+    let begin = buffer.len();
+    buffer.reserve_exact(length);
+    while buffer.len() < begin + length {
+        let at = offset + (buffer.len() - begin) as u64;
+        match rustix::io::pread(file, rustix::buffer::spare_capacity(buffer), at) {
+            Ok(0) => break,
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    // The spare capacity may have exceeded `length`.
+    buffer.truncate(begin + length);
+    Ok(())
+}
+
 /// Writes bytes to a new file, leaving holes for long runs of zeros. The caller must set the file's
 /// length.
 pub fn write_sparse(file: &std::fs::File, bytes: &[u8], offset: u64) -> io::Result<()> {
     static HOLE: [u8; 64 << 10] = [0; 64 << 10];
-    let write = |range: std::ops::Range<usize>| {
-        std::os::unix::fs::FileExt::write_all_at(
-            file,
-            &bytes[range.clone()],
-            offset + range.start as u64,
-        )
+    let write = |range: Range<usize>| {
+        crate::direct::write_all_at(file, &bytes[range.clone()], offset + range.start as u64)
     };
     let mut from = 0;
     for (number, _) in bytes.chunks(HOLE.len()).enumerate().filter(|(_, it)| **it == HOLE) {

@@ -5,6 +5,7 @@
 //! [`Network`]; other threads use its [`Waker`].
 
 mod backlog;
+mod frames;
 pub mod group;
 mod handshakes;
 mod probe;
@@ -91,9 +92,6 @@ const LINKS_PER_CONTEXT: usize = 512;
 /// The most links whose handshakes are watched at a time. Each takes up to three more sockets. A link that
 /// is not watched times out instead of learning why it is refused.
 const WATCHED_LINKS: usize = 16;
-
-/// The most I/O threads of a context that encrypts. Each connection uses one of them.
-const CURVE_THREADS: usize = 4;
 
 /// The listen backlog, sized for the workers that reconnect together after a restart.
 const LISTEN_BACKLOG: i32 = 16_384;
@@ -303,7 +301,7 @@ impl Network {
                 counts.len()
             });
         let target = self.resolver.target(self.clock.now(), without_key(&address));
-        match self.dealer(context, key_of(&address), target.as_deref()) {
+        match self.dealer(link, context, key_of(&address), target.as_deref()) {
             Ok(socket) => {
                 self.links
                     .insert(link, OpenSocket { socket, generation, address, target, context });
@@ -318,6 +316,7 @@ impl Network {
     /// Creates the socket of a link. Without a target it stays unconnected, and accepts no frame.
     fn dealer(
         &self,
+        link: Link,
         context: usize,
         server: Option<PublicKey>,
         target: Option<&str>,
@@ -330,6 +329,8 @@ impl Network {
         let mut id = self.sessions.routing_id();
         if let Some(credentials) = &self.credentials {
             credentials.key.secure(&socket, server)?;
+            // libzmq would give links that open together the same thread, which is not yet busy.
+            socket.set_affinity(1 << (link.0 % context.get_io_threads()?.cast_unsigned()))?;
             // The newest connection with a routing ID gets its replies, so the ID must be secret.
             id = RoutingId::of(NodeId(crate::random::bits().map_err(|_| zmq::Error::EAGAIN)?));
         }
@@ -716,7 +717,7 @@ impl Network {
             } else {
                 (frames, bytes) = (frames + 1, bytes + frame.len());
                 let source = source_of(id, frame, self.gate.as_ref());
-                self.sessions.receive(self.clock.now(), source, frame, deliver);
+                frames::receive(&mut self.sessions, self.clock.now(), source, frame, deliver);
             }
         }
     }
@@ -725,7 +726,7 @@ impl Network {
         for (id, mut frame) in std::iter::from_fn(|| self.backlog.pop()).take(READ_FRAMES as usize)
         {
             let source = source_of(&id, &mut frame, self.gate.as_ref());
-            self.sessions.receive(self.clock.now(), source, &frame, deliver);
+            frames::receive(&mut self.sessions, self.clock.now(), source, &mut frame, deliver);
         }
     }
 
@@ -736,16 +737,16 @@ impl Network {
         let source = Source::Link(link, *generation);
         let mut budget = READ_BYTES;
         for _ in 0..READ_FRAMES {
-            match socket.recv(frame, zmq::DONTWAIT) {
-                Ok(()) if !frame.get_more() => {
-                    self.sessions.receive(self.clock.now(), source, frame, deliver);
-                }
-                Ok(()) => {
-                    receive_last_part(socket, frame);
-                }
-                Err(_) => return,
+            if socket.recv(frame, zmq::DONTWAIT).is_err() {
+                return;
             }
-            let Some(left) = budget.checked_sub(frame.len()) else { return };
+            let length = frame.len();
+            if frame.get_more() {
+                receive_last_part(socket, frame);
+            } else {
+                frames::receive(&mut self.sessions, self.clock.now(), source, frame, deliver);
+            }
+            let Some(left) = budget.checked_sub(length) else { return };
             budget = left;
         }
     }
@@ -773,10 +774,10 @@ impl ReadySockets {
     }
 }
 
-/// Returns the number of threads that encrypt for one [`Network`].
+/// Returns the number of threads that encrypt for one [`Network`]. Each connection uses one of them.
 #[must_use]
 pub fn curve_threads() -> i32 {
-    std::thread::available_parallelism().map_or(1, |it| it.get().min(CURVE_THREADS) as i32)
+    crate::cores::threads() as i32
 }
 
 fn source_of<'a>(id: &'a [u8], frame: &mut zmq::Message, gate: Option<&Gate>) -> Source<'a> {

@@ -1531,6 +1531,7 @@ struct block_get {
     uint64_t holder_uuid_upper;
     uint64_t holder_uuid_lower;
     uint64_t address_length;
+    uint8_t wants_proof;
 };
 
 /* A block's bytes. */
@@ -1644,6 +1645,18 @@ struct block_referral {
     uint64_t block_length;
     uint32_t timeout_ms;
     uint64_t address_length;
+};
+
+/* A range of a block of content, with a proof that it belongs to the block's UUID. A block is
+ * divided into pieces of 64 KiB, of which it must have at least two. */
+struct block_range {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t block_uuid_upper;
+    uint64_t block_uuid_lower;
+    uint64_t block_length;
+    uint64_t proof_length;
+    uint64_t content_length;
 };
 
 /* Reads a register from one replica. Answered by `register_value`. Refused with `stale_ring` if
@@ -2799,6 +2812,7 @@ enum remuda_message_type {
     REMUDA_LACKING_LIST = 0x6c,
     REMUDA_BLOCK_RECEIPT = 0x6d,
     REMUDA_BLOCK_REFERRAL = 0x6e,
+    REMUDA_BLOCK_RANGE = 0x6f,
     REMUDA_REGISTER_READ = 0x70,
     REMUDA_REGISTER_VALUE = 0x71,
     REMUDA_REGISTER_WRITE = 0x72,
@@ -3489,7 +3503,7 @@ static_assert(sizeof(struct lock_renew) == 81, "packed");
 static_assert(sizeof(struct lock_state) == 74, "packed");
 static_assert(sizeof(struct block_put) == 117, "packed");
 static_assert(sizeof(struct block_stored) == 98, "packed");
-static_assert(sizeof(struct block_get) == 125, "packed");
+static_assert(sizeof(struct block_get) == 126, "packed");
 static_assert(sizeof(struct block_content) == 98, "packed");
 static_assert(sizeof(struct block_query) == 83, "packed");
 static_assert(sizeof(struct block_presence) == 89, "packed");
@@ -3502,6 +3516,7 @@ static_assert(sizeof(struct lacking_query) == 57, "packed");
 static_assert(sizeof(struct lacking_list) == 73, "packed");
 static_assert(sizeof(struct block_receipt) == 57, "packed");
 static_assert(sizeof(struct block_referral) == 93, "packed");
+static_assert(sizeof(struct block_range) == 97, "packed");
 static_assert(sizeof(struct register_read) == 75, "packed");
 static_assert(sizeof(struct register_value) == 113, "packed");
 static_assert(sizeof(struct register_write) == 113, "packed");

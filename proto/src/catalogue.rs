@@ -13,8 +13,8 @@ use crate::messages::checkpoint::{CheckpointList, CheckpointQuery, CheckpointSav
 use crate::messages::demand::{DemandEntry, DemandList, DemandQuery};
 use crate::messages::file::{
     BlockContent, BlockGet, BlockOffer, BlockOffered, BlockPlace, BlockPresence, BlockPut,
-    BlockQuery, BlockReceipt, BlockReferral, BlockStored, FileRequest, FileResponse, LackingList,
-    LackingQuery, StorageQuery, StorageSpace,
+    BlockQuery, BlockRange, BlockReceipt, BlockReferral, BlockStored, FileRequest, FileResponse,
+    LackingList, LackingQuery, StorageQuery, StorageSpace,
 };
 use crate::messages::history::{
     EventEntry, EventList, EventQuery, LogLines, LogQuery, Totals, TotalsQuery,
@@ -228,6 +228,7 @@ catalogue! {
     0x6c lacking_list               LackingList              storage  -> any;
     0x6d block_receipt              BlockReceipt             any      -> storage;
     0x6e block_referral             BlockReferral            storage  -> any;
+    0x6f block_range                BlockRange               storage  -> any;
     // Registers.
     0x70 register_read              RegisterRead             any      -> storage;
     0x71 register_value             RegisterValue            storage  -> any;

@@ -25,6 +25,7 @@ pub mod manifest;
 pub mod messages;
 pub mod mirror;
 pub mod name;
+pub mod proof;
 pub mod record;
 pub mod register;
 pub mod released;

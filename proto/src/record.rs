@@ -10,6 +10,8 @@
 //!
 //! Decoding checks every length before it allocates, and never panics on untrusted bytes.
 
+use bytes::Bytes;
+
 pub use crate::layout::{Envelope, GenericMessage, Layout, Message};
 use crate::wire::Part;
 use crate::{catalogue, limits};
@@ -114,6 +116,8 @@ pub struct Record<'a> {
     fixed: &'a [u8],
     body: &'a [u8],
     layout: &'static Layout,
+    /// The frame that holds the record, if its parts can be kept without a copy.
+    frame: Option<&'a Bytes>,
 }
 
 impl<'a> Record<'a> {
@@ -123,6 +127,21 @@ impl<'a> Record<'a> {
     /// [`RecordError`] if `bytes` do not begin with a valid record.
     pub fn first(bytes: &'a [u8]) -> Result<Record<'a>, RecordError> {
         Records::take(&mut Records::of(bytes))
+    }
+
+    /// Names the frame from which the record was parsed, for [`Record::share`].
+    #[must_use]
+    pub fn within(self, frame: &'a Bytes) -> Record<'a> {
+        Record { frame: Some(frame), ..self }
+    }
+
+    /// Returns a part of this record as bytes that outlive it. They are a copy unless the frame is known.
+    #[must_use]
+    pub fn share(&self, part: &[u8]) -> Bytes {
+        match self.frame.filter(|frame| frame.as_ptr_range().contains(&part.as_ptr())) {
+            Some(frame) => frame.slice_ref(part),
+            None => Bytes::copy_from_slice(part),
+        }
     }
 
     /// Returns the value of the `u64` field `name`, or 0 if the record lacks that field.
@@ -335,7 +354,8 @@ impl<'a> Records<'a> {
         let Some(layout) = layout else {
             return Err(RecordError::UnknownType { message_type });
         };
-        Ok(Record { header, envelope: envelope.unwrap_or_default(), fixed, body, layout })
+        let envelope = envelope.unwrap_or_default();
+        Ok(Record { header, envelope, fixed, body, layout, frame: None })
     }
 }
 

@@ -88,7 +88,14 @@ fn put(number: usize, bytes: usize) -> Put {
     fastrand::Rng::with_seed(number as u64).fill(&mut content);
     let kind = BlockKind::Content;
     let block = Digest::of(kind, &content).block_id();
-    Put { ticket: Ticket(number as u64), block, kind, stamp: 0, replica_count: 0, content }
+    Put {
+        ticket: Ticket(number as u64),
+        block,
+        kind,
+        stamp: 0,
+        replica_count: 0,
+        content: content.into(),
+    }
 }
 
 /// Stores blocks with at most `window` in flight, as clients do.

@@ -51,9 +51,26 @@ pub(crate) fn is_short((total, free): (u64, u64)) -> bool {
     total > 0 && free < (total / SHORT_PART).clamp(LEAST_SHORT_BYTES, MOST_SHORT_BYTES)
 }
 
+/// Returns a fault for `remuda health` once a node holds nine tenths of its limit of blocks.
+pub(crate) fn block_count_fault(count: u64, limit: u64) -> Option<String> {
+    (count >= limit - limit / 10).then(|| {
+        format!(
+            "it holds {count} blocks, and takes no more than {limit} however much space is free; \
+             add storage nodes, or remove small files"
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_limit_of_blocks_is_named_before_it_is_reached() {
+        assert_eq!(block_count_fault(899, 1000), None);
+        let fault = block_count_fault(900, 1000).unwrap();
+        assert!(fault.contains("holds 900 blocks, and takes no more than 1000"), "{fault}");
+    }
 
     #[test]
     fn a_node_that_is_above_its_capacity_at_the_upgrade_waits_for_an_admin() {

@@ -20,8 +20,9 @@ use proto::ids::BlockId;
 use proto::limits;
 use proto::status::BlockKind;
 
-pub use crate::logic::reads::{BlockMetadata, ReadError, Verifier};
+pub use crate::logic::reads::{BlockMetadata, DiskCursor, DiskListing, ReadError, Verifier};
 use crate::logic::writes::{Put, PutDone, PutError, Stored, Touch};
+pub use crate::ranges::ProvenRange;
 use crate::reader::Shared;
 pub use crate::reader::{Block, Reader};
 pub use crate::recovery::Recovery;
@@ -35,9 +36,6 @@ use crate::volume::{Bytes, Draft, Record};
 /// leave.
 const GROUP_BYTES: usize = 8 << 20;
 
-/// The maximum number of blocks per node, which limits the index to 2.4 GB of memory.
-const BLOCKS_PER_NODE: usize = 32 << 20;
-
 /// Size limits for volumes, the reserve and compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskLimits {
@@ -45,7 +43,7 @@ pub struct DiskLimits {
     pub inline_bytes: usize,
     /// The number of zero bytes preallocated after a small write.
     pub prepared_bytes: usize,
-    /// The number of threads that write the files of large blocks. With 1, the caller's thread
+    /// The number of threads that digest and write large blocks. With 1, the caller's thread
     /// writes them, so the order of operations is deterministic.
     pub file_threads: usize,
     /// The maximum size of a volume; at most 128 GiB, so that offsets fit. Deletes and compaction
@@ -62,6 +60,8 @@ pub struct DiskLimits {
     pub total_bytes: u64,
     /// The bytes that one compaction step moves.
     pub step_bytes: usize,
+    /// The maximum number of blocks.
+    pub block_count: u64,
 }
 
 impl Default for DiskLimits {
@@ -72,7 +72,7 @@ impl Default for DiskLimits {
             // A sync that need not allocate space takes 152 µs instead of 238 µs (measured, ext4, 4
             // KiB). The step size is an estimate.
             prepared_bytes: 1 << 20,
-            file_threads: 4,
+            file_threads: node::cores::threads().max(4),
             volume_bytes: 256 << 20,
             volume_records: 1 << 18,
             volume_files: 4096,
@@ -82,6 +82,8 @@ impl Default for DiskLimits {
             // Well below half of the reserve, even with the step's last block. A put may have to
             // wait for one step (an estimated 5 to 10 ms).
             step_bytes: 2 << 20,
+            // Their index takes 2.4 GB of memory.
+            block_count: 32 << 20,
         }
     }
 }
@@ -222,8 +224,11 @@ impl Disk {
         let mut copies: Vec<Put> = Vec::new();
         let mut named: BTreeMap<BlockId, usize> = BTreeMap::new();
         let mut room = self.capacity_bytes.saturating_sub(self.reader().counters().block_bytes);
-        for put in puts {
-            match self.check(&put) {
+        let has_large = puts.iter().any(|put| self.is_own(put));
+        let threads = if has_large { self.limits.file_threads } else { 1 };
+        let verdicts = node::cores::map("large blocks", threads, &puts, check_content);
+        for (put, verdict) in puts.into_iter().zip(verdicts) {
+            match verdict.and_then(|()| self.is_stored(put.block)) {
                 Err(error) => done.push(PutDone { ticket: put.ticket, result: Err(error) }),
                 Ok(true) => present.push(put),
                 Ok(false) => match named.get(&put.block).and_then(|&at| waiting.get_mut(at)) {
@@ -300,27 +305,17 @@ impl Disk {
         }
     }
 
-    /// Validates a put. Returns true if the block is already stored.
-    fn check(&self, put: &Put) -> Result<bool, PutError> {
-        let largest = match put.kind {
-            BlockKind::Content => limits::BLOCK_BYTES,
-            BlockKind::Manifest => limits::WHOLE_FILE_BYTES,
-        };
-        if put.content.len() > largest {
-            return Err(PutError::TooLarge);
-        }
-        if verify(put.kind, put.block, &put.content).is_err() {
-            return Err(PutError::WrongDigest);
-        }
+    /// Returns true if the block is already stored, and an error if no new block can be.
+    fn is_stored(&self, block: BlockId) -> Result<bool, PutError> {
         let index = self.shared.index.read();
-        if index.contains(put.block) {
+        if index.contains(block) {
             return Ok(true);
         }
         if self.has_failed {
             return Err(PutError::Failed);
         }
-        if index.len() >= BLOCKS_PER_NODE {
-            return Err(PutError::DiskFull);
+        if index.len() as u64 >= self.limits.block_count {
+            return Err(PutError::TooManyBlocks);
         }
         Ok(false)
     }
@@ -414,6 +409,17 @@ impl Disk {
         self.has_failed = true;
         PutError::Failed
     }
+}
+
+fn check_content(put: &Put) -> Result<(), PutError> {
+    let largest = match put.kind {
+        BlockKind::Content => limits::BLOCK_BYTES,
+        BlockKind::Manifest => limits::WHOLE_FILE_BYTES,
+    };
+    if put.content.len() > largest {
+        return Err(PutError::TooLarge);
+    }
+    verify(put.kind, put.block, &put.content).map(drop).map_err(|_| PutError::WrongDigest)
 }
 
 /// A volume that is being emptied.

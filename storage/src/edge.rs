@@ -13,12 +13,14 @@ use proto::digest::verify;
 use proto::ids::{BlockId, ClusterId, RingVersion};
 use proto::live_set::LiveSetPage;
 use proto::manifest::Manifest;
-use proto::messages::file::{BlockContent, BlockPlace, BlockPut, FileResponse};
+use proto::messages::file::{BlockContent, BlockPlace, BlockPut, BlockRange, FileResponse};
 use proto::record::{self, Envelope};
 use proto::status::BlockKind;
 use proto::{limits, live_set};
 
-use crate::disk::{Block, BlockMetadata, ReadError, Reader, Verifier};
+use crate::disk::{
+    Block, BlockMetadata, DiskCursor, DiskListing, ProvenRange, ReadError, Reader, Verifier,
+};
 use crate::disk_thread::{DiskDone, Job};
 use crate::logic::register_changes;
 use crate::logic::{
@@ -62,6 +64,8 @@ pub enum Work {
         /// The maximum number of blocks to list.
         limit: usize,
     },
+    /// The work for [`Effect::ListOnDisk`].
+    ListOnDisk { ticket: Ticket, cursor: DiskCursor, limit: usize },
     /// The work for [`Effect::Count`].
     Count { ticket: Ticket, blocks: Vec<BlockId> },
     /// The work for [`Effect::Verify`].
@@ -119,6 +123,8 @@ pub enum Done {
         /// The total number of blocks on this node.
         total: u64,
     },
+    /// The result of [`Work::ListOnDisk`].
+    ListedOnDisk { ticket: Ticket, listing: DiskListing },
     /// The result of [`Work::Count`].
     Counted { ticket: Ticket, held: Vec<Option<u8>> },
     /// The result of [`Work::Verify`].
@@ -182,6 +188,7 @@ impl Performer {
             Work::Read { ticket, block, form } => {
                 let result = match form {
                     Form::Record { offset: 0, length: 0, proof } => self.read_record(block, proof),
+                    Form::Range { offset, length } => self.range_record(block, offset, length),
                     Form::Place => self.place_record(block),
                     Form::Handed { ring_version, stamp, replica_count } => {
                         self.read_for_transfer(block, ring_version, stamp, replica_count)
@@ -200,6 +207,9 @@ impl Performer {
             Work::List { ticket, after, limit } => {
                 let total = self.reader.counters().block_count;
                 Done::Listed { ticket, held: self.reader.list(after, limit), total }
+            }
+            Work::ListOnDisk { ticket, cursor, limit } => {
+                Done::ListedOnDisk { ticket, listing: self.reader.list_on_disk(cursor, limit) }
             }
             Work::Count { ticket, blocks } => {
                 let readable =
@@ -273,6 +283,20 @@ impl Performer {
         let found =
             BlockInfo { holds: ContentType::Content, block_length, answer_length: block_length };
         Ok((found, record))
+    }
+
+    /// Reads a range of a block into a reply record, with its proof.
+    fn range_record(
+        &self,
+        block: BlockId,
+        offset: u64,
+        length: u64,
+    ) -> Result<(BlockInfo, Vec<u8>), ReadError> {
+        let range = offset as usize..offset.saturating_add(length) as usize;
+        let ProvenRange { block_length, proof, content } = self.reader.read_range(block, range)?;
+        let head = BlockRange { block_uuid: block.to_wire(), block_length, ..Default::default() };
+        let found = BlockInfo { holds: ContentType::Content, block_length, answer_length: length };
+        Ok((found, record::encode(&head, &[&proof, &content])))
     }
 
     /// Encodes a reply with the path of the block's own file, or with its content if it has no such
@@ -437,6 +461,9 @@ impl ReadBuffers {
             Effect::List { ticket, after, limit } => {
                 EffectRoute::Work(Work::List { ticket, after, limit })
             }
+            Effect::ListOnDisk { ticket, cursor, limit } => {
+                EffectRoute::Work(Work::ListOnDisk { ticket, cursor, limit })
+            }
             Effect::Count { ticket, blocks } => EffectRoute::Work(Work::Count { ticket, blocks }),
             Effect::Verify { ticket, block } => EffectRoute::Work(Work::Verify { ticket, block }),
             Effect::Registers(job) => EffectRoute::Registers(job),
@@ -469,6 +496,7 @@ impl ReadBuffers {
                 Event::ReadDone { ticket, result }
             }
             Done::Listed { ticket, held, total } => Event::Listed { ticket, held, total },
+            Done::ListedOnDisk { ticket, listing } => Event::ListedOnDisk { ticket, listing },
             Done::Counted { ticket, held } => Event::Counted { ticket, held },
             Done::Verified { ticket, result } => Event::Verified { ticket, result },
             Done::UnusedFound { ticket, page, content, found } => {

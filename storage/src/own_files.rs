@@ -38,7 +38,10 @@ impl Disk {
             OwnFile { at, content: &put.content, temporary: path.with_extension("new"), path }
         });
         let own: Vec<OwnFile<'_>> = own.collect();
-        let written = write_files(&*self.shared.files, &own, self.limits.file_threads);
+        let files = &*self.shared.files;
+        // A disk is faster with more requests in flight.
+        let threads = self.limits.file_threads;
+        let written = node::cores::map("large blocks", threads, &own, |own| own.write(files));
         for (own, written) in own.iter().zip(written) {
             results[own.at] = match written {
                 Ok(()) => {
@@ -77,38 +80,11 @@ impl OwnFile<'_> {
     fn write(&self, files: &dyn Files) -> Result<(), WriteError> {
         let file = files.open(&self.temporary, Open::Either).map_err(WriteError::Write)?;
         file.set_len(0).map_err(WriteError::Write)?;
-        file.write_all_at(self.content, 0).map_err(WriteError::Write)?;
+        file.write_direct_at(self.content, 0).map_err(WriteError::Write)?;
         // Some file systems allocate space only during the sync. That failure is harmless, because
         // the file still has its temporary name.
         file.sync_data().map_err(|error| {
             if is_full(&error) { WriteError::Write(error) } else { WriteError::Sync(error) }
         })
     }
-}
-
-/// Writes and syncs files in parallel. A disk is faster with more requests in flight, and copying
-/// megabytes into the page cache takes longer than syncing them (measured).
-fn write_files(
-    files: &dyn Files,
-    own: &[OwnFile<'_>],
-    threads: usize,
-) -> Vec<Result<(), WriteError>> {
-    let write = |part: &[OwnFile<'_>]| part.iter().map(|own| own.write(files)).collect::<Vec<_>>();
-    if threads <= 1 || own.len() <= 1 {
-        return write(own);
-    }
-    std::thread::scope(|scope| {
-        let parts = own.chunks(own.len().div_ceil(threads));
-        let started = parts.map(|part| {
-            let thread = std::thread::Builder::new().name("large blocks".into());
-            // If no thread can be spawned, the current thread does the work.
-            thread.spawn_scoped(scope, move || write(part)).map_err(|_| part)
-        });
-        let started: Vec<_> = started.collect();
-        let ended = started.into_iter().map(|part| match part {
-            Ok(thread) => thread.join().expect("writing a file does not panic"),
-            Err(part) => write(part),
-        });
-        ended.flatten().collect()
-    })
 }

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use lru::LruCache;
 use node::files::{File, Files, Open};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use proto::digest::verify;
@@ -38,7 +39,7 @@ pub struct Block {
 }
 
 impl BlockMetadata {
-    fn new(block: BlockId, entry: &Entry) -> BlockMetadata {
+    pub(crate) fn new(block: BlockId, entry: &Entry) -> BlockMetadata {
         let Entry { kind, length, stamp, replica_count, .. } = *entry;
         BlockMetadata { block, kind, length, stamp, replica_count }
     }
@@ -189,6 +190,8 @@ pub(crate) struct Shared {
     pub(crate) folder: PathBuf,
     pub(crate) index: RwLock<Index>,
     volumes: Mutex<BTreeMap<u32, Arc<dyn File>>>,
+    /// The proofs of the blocks whose ranges were read last; see `ranges.rs`.
+    pub(crate) proofs: Mutex<LruCache<BlockId, Arc<[u8]>>>,
     pub(crate) put_count: AtomicU64,
     pub(crate) put_bytes: AtomicU64,
     pub(crate) damaged_count: AtomicU64,
@@ -205,6 +208,7 @@ impl Shared {
             folder,
             index: RwLock::default(),
             volumes: Mutex::default(),
+            proofs: Mutex::new(LruCache::unbounded()),
             put_count: AtomicU64::new(0),
             put_bytes: AtomicU64::new(0),
             damaged_count: AtomicU64::new(0),

@@ -264,8 +264,12 @@ impl Service {
             damaged: counters.damaged_count,
             unrepaired: Some(self.logic.unrepaired_count() as u64),
         };
-        let faults =
-            self.logic.hindrance().into_iter().chain(self.register_fault.clone()).collect();
+        let faults = [
+            self.logic.hindrance(),
+            self.register_fault.clone(),
+            capacity::block_count_fault(counters.block_count, DiskLimits::default().block_count),
+        ];
+        let faults = faults.into_iter().flatten().collect();
         self.daemon.publish(status, faults, serde_json::to_string);
     }
 

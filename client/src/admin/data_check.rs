@@ -212,7 +212,6 @@ impl<E: From<ClientError>> BlockStore for Nodes<'_, '_, E> {
     type Error = E;
 
     fn read_ahead(&mut self, blocks: &[BlockId]) {
-        self.ahead.clear();
         self.begin_reads(blocks);
     }
 

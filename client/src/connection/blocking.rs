@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 
+use bytes::Bytes;
 use node::keys::Credentials;
 use proto::ids::{BlockId, FileId, JobId, LogIndex, MachineId};
 use proto::status::{BlockKind, ErrorCode};
@@ -658,6 +659,58 @@ impl Client {
         pending
     }
 
+    /// Works like [`Client::begin_block`], but gives the bytes in the frame that has brought them.
+    #[doc(hidden)]
+    pub fn begin_shared_block(
+        &self,
+        block: BlockId,
+        kind: BlockKind,
+        length: Option<u64>,
+    ) -> PendingResult<Bytes> {
+        let kind = Some(kind);
+        self.begin_shared(block, 0..usize::MAX, |sink| Command::GetBlock {
+            block,
+            kind,
+            length,
+            sink,
+        })
+    }
+
+    /// Starts fetching and verifying a range of a block of content that has `length` bytes.
+    #[doc(hidden)]
+    pub fn begin_block_range(
+        &self,
+        block: BlockId,
+        length: usize,
+        range: Range<usize>,
+    ) -> PendingResult<Bytes> {
+        self.begin_shared(block, range.clone(), |sink| Command::GetBlockRange {
+            block,
+            length,
+            range,
+            sink,
+        })
+    }
+
+    fn begin_shared(
+        &self,
+        block: BlockId,
+        range: Range<usize>,
+        command: impl FnOnce(Sink) -> Command,
+    ) -> PendingResult<Bytes> {
+        let (reply, pending) = completion();
+        if let Some(blocks) = &self.other_blocks {
+            let whole = blocks.block(block).map(Bytes::from).map_err(ClientError::from);
+            let within = |whole: Bytes| {
+                whole.slice(range.start.min(whole.len())..range.end.min(whole.len()))
+            };
+            reply.complete(whole.map(within));
+        } else {
+            let _ = self.service.tell(command(Sink::Shared { content: Bytes::new(), reply }));
+        }
+        pending
+    }
+
     /// Makes a worker's client take large blocks from other workers, and offer them those that it has
     /// read. The worker must answer `block_get` at `address`.
     pub fn share_blocks(&self, worker: proto::ids::NodeId, address: &str) {
@@ -718,6 +771,11 @@ impl Pieces<'_> {
     /// # Errors
     /// [`ClientError`]. An error ends the stream.
     pub fn next_piece(&mut self) -> Result<Option<Piece>, ClientError> {
+        Ok(self.next_shared()?.map(|(offset, content)| Piece { offset, content: content.into() }))
+    }
+
+    /// Works like [`Pieces::next_piece`], but returns the offset and the bytes without a copy.
+    pub(crate) fn next_shared(&mut self) -> Result<Option<(u64, Bytes)>, ClientError> {
         // The call implies that the previous piece was consumed.
         if let Some((get, bytes)) = &mut self.under_way
             && *bytes > 0
@@ -729,7 +787,7 @@ impl Pieces<'_> {
                 Ok(StreamItem::Opened(length)) => self.length = Some(length),
                 Ok(StreamItem::Piece(get, offset, content)) => {
                     self.under_way = Some((get, content.len() as u64));
-                    return Ok(Some(Piece { offset, content }));
+                    return Ok(Some((offset, content)));
                 }
                 Ok(StreamItem::End(result)) => {
                     self.has_ended = true;

@@ -1,5 +1,6 @@
 //! Finds a cluster, says who the user is, and carries requests to its nodes.
 
+mod block_work;
 pub(crate) mod blocking;
 pub(crate) mod caller;
 pub(crate) mod completion;

@@ -1,7 +1,7 @@
 //! The client's background thread, which owns the network and drives [`Client`].
 //!
-//! Commands arrive through a bounded queue, and each result goes back through its own channel. The
-//! thread reads upload sources, one block at a time into one buffer, and passes fetched bytes on.
+//! Commands arrive through a bounded queue, and each result goes back through its own channel. Other
+//! threads read and verify large blocks; see `block_work.rs`.
 //! See [`crate::logic`] for the meaning of requests and their retries.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -11,6 +11,7 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
+use bytes::Bytes;
 use node::clock::Clock;
 use node::keys::Credentials;
 use node::logic::network::{Identity, NetworkEffect};
@@ -21,9 +22,9 @@ use proto::ids::{BlockId, ClusterId, FileId, Incarnation, MachineId, NodeId};
 use proto::status::{BlockKind, Role};
 use proto::time::{Duration, Instant};
 
+use crate::connection::block_work::{BlockWork, Finished, Work};
 use crate::connection::completion::{Closed, Completer};
 use crate::error::ClientError;
-use crate::files::local_blocks::BlockFiles;
 use crate::files::protection::{Protection, Protector};
 use crate::files::source::Source;
 use crate::logic::answers::Answer;
@@ -31,7 +32,7 @@ use crate::logic::client::{Client, Done};
 use crate::logic::files::{BlockSource, FilePlan};
 use crate::logic::registers::{OperationId, RegisterRequest, TaggedValue};
 use crate::logic::session::{CallId, Exchange};
-use crate::logic::transfer::{GetId, Output, PutId, PutReport, PutTerms, TransferError};
+use crate::logic::transfer::{Errand, GetId, Output, PutId, PutReport, PutTerms, TransferError};
 
 /// The capacity of the command queue. Senders block while it is full.
 const COMMANDS: usize = 1024;
@@ -51,7 +52,7 @@ pub(crate) enum StreamItem {
     /// The file was found and has this length.
     Opened(u64),
     /// Bytes at an offset.
-    Piece(GetId, u64, Vec<u8>),
+    Piece(GetId, u64, Bytes),
     /// The transfer has completed or failed.
     End(Result<u64, TransferError>),
 }
@@ -68,6 +69,8 @@ pub(crate) enum Sink {
         content: Vec<u8>,
         reply: Completer<Result<Vec<u8>, ClientError>>,
     },
+    /// The recipient of one block, or of one range of a block, as it has arrived.
+    Shared { content: Bytes, reply: Completer<Result<Bytes, ClientError>> },
     /// A reader that takes the pieces one by one and reports when it has consumed them.
     Stream(Sender<StreamItem>),
 }
@@ -98,6 +101,12 @@ pub(crate) enum Command {
         block: BlockId,
         kind: Option<BlockKind>,
         length: Option<u64>,
+        sink: Sink,
+    },
+    GetBlockRange {
+        block: BlockId,
+        length: usize,
+        range: Range<usize>,
         sink: Sink,
     },
     GetFile {
@@ -131,6 +140,7 @@ impl std::fmt::Debug for Command {
             Command::Call { .. } => "Call",
             Command::Put { .. } => "Put",
             Command::GetBlock { .. } => "GetBlock",
+            Command::GetBlockRange { .. } => "GetBlockRange",
             Command::GetFile { .. } => "GetFile",
             Command::Register { .. } => "Register",
             Command::Share(..) => "Share",
@@ -177,6 +187,7 @@ impl ServiceHandle {
         let (commands, receiver) = sync_channel(COMMANDS);
         let mut client = Client::new(LINKS, addresses, random);
         client.transfer_mut().set_machine(machine);
+        client.transfer_mut().give_errands();
         let service = Service {
             clock,
             network,
@@ -185,7 +196,7 @@ impl ServiceHandle {
             shared_masters: Vec::new(),
             commands: receiver,
             waker: Arc::clone(&waker),
-            block_files: BlockFiles::new(Arc::clone(&waker)),
+            block_work: BlockWork::new(Arc::clone(&waker)),
             sweep_round: Arc::clone(&sweep_round),
             calls: BTreeMap::new(),
             waiting: VecDeque::new(),
@@ -194,7 +205,6 @@ impl ServiceHandle {
             gets: BTreeMap::new(),
             registers: BTreeMap::new(),
             effects: Vec::new(),
-            buffer: Vec::new(),
         };
         let thread = std::thread::Builder::new().name("remuda-client".to_owned());
         let thread = thread.spawn(move || service.run()).map_err(ClientError::Start)?;
@@ -234,7 +244,7 @@ impl Drop for ServiceHandle {
 struct PendingPut {
     protection: Option<Arc<Protection>>,
     plan: FilePlan,
-    source: Box<dyn Source>,
+    source: Arc<dyn Source>,
     reply: Completer<Result<PutReport, ClientError>>,
 }
 
@@ -254,7 +264,7 @@ struct Service {
     shared_masters: Vec<String>,
     commands: Receiver<Command>,
     waker: Arc<Mutex<Waker>>,
-    block_files: BlockFiles,
+    block_work: BlockWork,
     /// The garbage collection round, shared with the other threads.
     sweep_round: Arc<AtomicU64>,
     calls: BTreeMap<CallId, Caller>,
@@ -265,8 +275,6 @@ struct Service {
     gets: BTreeMap<GetId, Sink>,
     registers: BTreeMap<OperationId, Completer<Result<TaggedValue, ClientError>>>,
     effects: Vec<NetworkEffect>,
-    /// The block that is being read from a source.
-    buffer: Vec<u8>,
 }
 
 /// The result of draining the command queue.
@@ -285,10 +293,8 @@ impl Service {
             if let DrainResult::Stop = taken {
                 return;
             }
-            while let Some((file, content)) = self.block_files.take() {
-                let transfer = self.client.transfer_mut();
-                let now = self.clock.now();
-                transfer.file_read(now, &file, content, &mut self.effects);
+            while let Some(finished) = self.block_work.take() {
+                self.take_finished(finished);
             }
             self.settle();
             let now = self.clock.now();
@@ -347,6 +353,7 @@ impl Service {
                         if let Some(protection) = &protection {
                             self.protector.add(now, put, protection, self.client.transfer_mut());
                         }
+                        let source = source.into();
                         self.puts.insert(put, PendingPut { protection, plan, source, reply });
                     }
                     Err(error) => reply.complete(Err(error.into())),
@@ -355,6 +362,11 @@ impl Service {
             Command::GetBlock { block, kind, length, sink } => {
                 let transfer = self.client.transfer_mut();
                 let get = transfer.get_any_block(now, block, kind, length, &mut self.effects);
+                self.begin_get(get, sink);
+            }
+            Command::GetBlockRange { block, length, range, sink } => {
+                let transfer = self.client.transfer_mut();
+                let get = transfer.get_block_range(now, block, length, range, &mut self.effects);
                 self.begin_get(get, sink);
             }
             Command::GetFile { file, range, length, sink } => {
@@ -442,8 +454,13 @@ impl Service {
                 self.send_waiting(now);
             }
             let Some(done) = self.client.next_done(now, &mut self.effects) else {
-                if self.effects.is_empty() {
-                    break;
+                match self.client.transfer_mut().next_errand() {
+                    Some(Errand::Check(bytes)) => self.begin_work(Work::Check(bytes)),
+                    Some(Errand::Piece { get, offset, content }) => {
+                        self.piece(now, get, offset, content);
+                    }
+                    None if self.effects.is_empty() => break,
+                    None => {}
                 }
                 continue;
             };
@@ -487,12 +504,7 @@ impl Service {
         match output {
             Output::FetchRing => {}
             Output::ReadSource { put, index } => self.read_source(now, put, index),
-            Output::ReadFile(file) => {
-                if let Err(file) = self.block_files.read(file) {
-                    let transfer = self.client.transfer_mut();
-                    transfer.file_read(now, &file, None, &mut self.effects);
-                }
-            }
+            Output::ReadFile(file) => self.begin_work(Work::ReadFile(file)),
             Output::Stored { put, mut result } => {
                 if let Some(storing) = self.puts.remove(&put) {
                     if let (Ok(report), Some(protection)) = (&mut result, storing.protection) {
@@ -503,7 +515,7 @@ impl Service {
                 }
             }
             Output::Opened { get, length } => self.opened(get, length),
-            Output::Piece { get, offset, content } => self.piece(now, get, offset, content),
+            Output::Piece { get, offset, content } => self.piece(now, get, offset, content.into()),
             Output::Fetched { get, result } => {
                 if let Some(sink) = self.gets.remove(&get) {
                     end_sink(sink, result);
@@ -513,18 +525,40 @@ impl Service {
     }
 
     fn read_source(&mut self, now: Instant, put: PutId, index: usize) {
-        let Some(storing) = self.puts.get_mut(&put) else {
+        let Some(storing) = self.puts.get(&put) else {
             return;
         };
+        let transfer = self.client.transfer_mut();
         let content = match storing.plan.source(index) {
-            Some(BlockSource::Manifest(manifest)) => Ok(manifest),
             Some(BlockSource::File { offset, length }) => {
-                storing.source.read(offset, length, &mut self.buffer)
+                let source = Arc::clone(&storing.source);
+                let length = length as usize;
+                let count = transfer.waiting_replicas(put, index);
+                return self.begin_work(Work::Pack { put, index, source, offset, length, count });
             }
+            Some(BlockSource::Manifest(manifest)) => Ok(manifest),
             None => Err("the file has no such block".to_owned()),
         };
-        let transfer = self.client.transfer_mut();
         transfer.source_read(now, put, index, content, &mut self.effects);
+    }
+
+    fn begin_work(&mut self, work: Work) {
+        if let Some(finished) = self.block_work.begin(work) {
+            self.take_finished(finished);
+        }
+    }
+
+    fn take_finished(&mut self, finished: Finished) {
+        let now = self.clock.now();
+        let transfer = self.client.transfer_mut();
+        let effects = &mut self.effects;
+        match finished {
+            Finished::Checked(checked) => transfer.checked(now, checked, effects),
+            Finished::Unreadable(file) => transfer.file_read(now, &file, None, effects),
+            Finished::Packed { put, index, parcels } => {
+                transfer.source_packed(now, put, index, parcels, effects);
+            }
+        }
     }
 
     fn opened(&mut self, get: GetId, length: u64) {
@@ -542,17 +576,19 @@ impl Service {
                 // Ignore the error: a dropped reader abandons the get itself.
                 let _ = stream.send(StreamItem::Opened(length));
             }
-            None => {}
+            Some(Sink::Shared { .. }) | None => {}
         }
     }
 
-    fn piece(&mut self, now: Instant, get: GetId, offset: u64, piece: Vec<u8>) {
+    fn piece(&mut self, now: Instant, get: GetId, offset: u64, piece: Bytes) {
         match self.gets.get_mut(&get) {
             Some(Sink::Memory { range, content, .. }) => {
                 let bytes = piece.len();
                 let begin = usize::try_from(offset.saturating_sub(range.start)).unwrap_or(0);
                 if content.is_empty() && begin == 0 && content.capacity() <= bytes {
-                    *content = piece;
+                    *content = piece.into();
+                } else if begin == content.len() {
+                    content.extend_from_slice(&piece);
                 } else {
                     if content.len() < begin + bytes {
                         content.resize(begin + bytes, 0);
@@ -564,6 +600,7 @@ impl Service {
                 let transfer = self.client.transfer_mut();
                 transfer.consumed(now, get, bytes as u64, &mut self.effects);
             }
+            Some(Sink::Shared { content, .. }) => *content = piece,
             Some(Sink::Stream(stream)) => {
                 let is_heard = stream.send(StreamItem::Piece(get, offset, piece)).is_ok();
                 if !is_heard {
@@ -597,6 +634,9 @@ impl Service {
 fn end_sink(sink: Sink, result: Result<u64, TransferError>) {
     match sink {
         Sink::Memory { content, reply, .. } => {
+            reply.complete(result.map(|_| content).map_err(ClientError::from));
+        }
+        Sink::Shared { content, reply } => {
             reply.complete(result.map(|_| content).map_err(ClientError::from));
         }
         Sink::Stream(stream) => {

@@ -47,7 +47,7 @@ impl OtherBlocks {
                 StreamItem::Opened(length) => {
                     wanted = length.min(range.end).saturating_sub(range.start);
                 }
-                StreamItem::Piece(_, _, piece) => content.extend(piece),
+                StreamItem::Piece(_, _, piece) => content.extend_from_slice(&piece),
                 StreamItem::End(_) => {}
             }
             wanted <= limit
@@ -93,7 +93,7 @@ impl OtherBlocks {
             let piece = content.get(offset as usize - start..BLOCK_BYTES.min(end as usize - start));
             let piece = piece.ok_or(TransferError::NotFound { block })?;
             // No transfer has this number, because the client begins none.
-            goes_on = take(StreamItem::Piece(GetId(0), offset, piece.to_vec()));
+            goes_on = take(StreamItem::Piece(GetId(0), offset, piece.to_vec().into()));
             offset += piece.len() as u64;
         }
         Ok(length)

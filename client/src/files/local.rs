@@ -108,10 +108,10 @@ impl Client {
     ) -> Result<u64, ClientError> {
         let mut pieces = self.stream(file, 0..u64::MAX);
         let mut done = 0;
-        while let Some(piece) = pieces.next_piece()? {
-            node::files::write_sparse(target, &piece.content, piece.offset)
+        while let Some((offset, content)) = pieces.next_shared()? {
+            node::files::write_sparse(target, &content, offset)
                 .map_err(|source| ClientError::file("write", path, source))?;
-            done += piece.content.len() as u64;
+            done += content.len() as u64;
             progress(FileProgress { done, whole: pieces.length().unwrap_or(done) });
         }
         target.set_len(done).map_err(|source| ClientError::file("write", path, source))?;
@@ -137,15 +137,10 @@ struct Counted<S> {
 }
 
 impl<S: Source> Source for Counted<S> {
-    fn read<'a>(
-        &'a mut self,
-        offset: u64,
-        length: u64,
-        buffer: &'a mut Vec<u8>,
-    ) -> Result<&'a [u8], String> {
-        let bytes = self.source.read(offset, length, buffer)?;
-        self.read.fetch_add(length, Ordering::Relaxed);
-        Ok(bytes)
+    fn append(&self, offset: u64, length: usize, buffer: &mut Vec<u8>) -> Result<(), String> {
+        self.source.append(offset, length, buffer)?;
+        self.read.fetch_add(length as u64, Ordering::Relaxed);
+        Ok(())
     }
 }
 
@@ -158,10 +153,11 @@ mod tests {
     fn a_counted_source_returns_the_same_bytes_and_counts_them() {
         let read = Arc::new(AtomicU64::new(0));
         let memory = Memory(Arc::from(&b"some bytes"[..]));
-        let mut source = Counted { source: memory, read: Arc::clone(&read) };
+        let source = Counted { source: memory, read: Arc::clone(&read) };
         let mut buffer = Vec::new();
-        assert_eq!(source.read(5, 5, &mut buffer).unwrap(), b"bytes");
-        assert!(source.read(5, 6, &mut buffer).is_err());
+        source.append(5, 5, &mut buffer).unwrap();
+        assert_eq!(buffer, b"bytes");
+        assert!(source.append(5, 6, &mut buffer).is_err());
         assert_eq!(read.load(Ordering::Relaxed), 5);
     }
 }

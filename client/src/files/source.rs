@@ -1,11 +1,12 @@
 //! The sources of the bytes to upload.
 
 use std::fs::File;
+use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use proto::digest::Digest;
+use proto::digest::{BlockHasher, Digest};
 use proto::limits::BLOCK_BYTES;
 use proto::status::BlockKind;
 use rustix::fs::SeekFrom;
@@ -13,31 +14,24 @@ use rustix::fs::SeekFrom;
 use crate::error::ClientError;
 use crate::logic::files::{FilePlan, FilePlanner};
 
-/// Bytes that can be read block by block, and again if a storage node fails.
-pub(crate) trait Source: Send {
-    /// Returns `length` bytes from `offset` on, or an error message. May use `buffer` to hold them.
-    fn read<'a>(
-        &'a mut self,
-        offset: u64,
-        length: u64,
-        buffer: &'a mut Vec<u8>,
-    ) -> Result<&'a [u8], String>;
+/// The bytes that are read and digested at once. They stay in the processor's cache between the two.
+const DIGESTED_BYTES: usize = 256 << 10;
+
+/// Bytes that can be read block by block from several threads, and again if a storage node fails.
+pub(crate) trait Source: Send + Sync {
+    /// Appends `length` bytes from `offset` on to `buffer`, or returns an error message.
+    fn append(&self, offset: u64, length: usize, buffer: &mut Vec<u8>) -> Result<(), String>;
 }
 
 /// Bytes in memory.
 pub(crate) struct Memory(pub(crate) Arc<[u8]>);
 
 impl Source for Memory {
-    fn read<'a>(
-        &'a mut self,
-        offset: u64,
-        length: u64,
-        _buffer: &'a mut Vec<u8>,
-    ) -> Result<&'a [u8], String> {
-        let end = offset.saturating_add(length);
-        let range = usize::try_from(offset).ok().zip(usize::try_from(end).ok());
-        let bytes = range.and_then(|(begin, end)| self.0.get(begin..end));
-        bytes.ok_or_else(|| "it has no such bytes".to_owned())
+    fn append(&self, offset: u64, length: usize, buffer: &mut Vec<u8>) -> Result<(), String> {
+        let rest = usize::try_from(offset).ok().and_then(|begin| self.0.get(begin..));
+        let bytes = rest.and_then(|rest| rest.get(..length)).ok_or("it has no such bytes")?;
+        buffer.extend_from_slice(bytes);
+        Ok(())
     }
 }
 
@@ -46,17 +40,15 @@ impl Source for Memory {
 pub(crate) struct LocalFile(pub(crate) PathBuf);
 
 impl Source for LocalFile {
-    fn read<'a>(
-        &'a mut self,
-        offset: u64,
-        length: u64,
-        buffer: &'a mut Vec<u8>,
-    ) -> Result<&'a [u8], String> {
-        buffer.clear();
-        buffer.resize(usize::try_from(length).unwrap_or(0), 0);
-        let read = File::open(&self.0).and_then(|file| file.read_exact_at(buffer, offset));
-        read.map_err(|error| format!("{}: {error}", self.0.display()))?;
-        Ok(buffer)
+    fn append(&self, offset: u64, length: usize, buffer: &mut Vec<u8>) -> Result<(), String> {
+        let end = buffer.len() + length;
+        let read = File::open(&self.0)
+            .and_then(|file| node::files::append_at(&file, buffer, length, offset));
+        match read {
+            Ok(()) if buffer.len() == end => Ok(()),
+            Ok(()) => Err(format!("{}: it has become shorter", self.0.display())),
+            Err(error) => Err(format!("{}: {error}", self.0.display())),
+        }
     }
 }
 
@@ -65,26 +57,32 @@ pub fn local_id(path: &Path) -> Result<proto::ids::FileId, ClientError> {
     Ok(plan_file(path)?.file)
 }
 
-/// Computes the plan of a local file by reading all of it, except blocks that are holes.
+/// Computes the plan of a local file by reading all of it, except blocks that are holes. Several threads
+/// digest a large file.
 pub(crate) fn plan_file(path: &Path) -> Result<FilePlan, ClientError> {
     let failed =
         |operation| move |source| ClientError::File { operation, path: path.to_owned(), source };
     let file = File::open(path).map_err(failed("open"))?;
     let length = file.metadata().map_err(failed("look at"))?.len();
-    let mut buffer =
-        vec![0; BLOCK_BYTES.min(usize::try_from(length).unwrap_or(BLOCK_BYTES).max(1))];
+    let offsets =
+        Vec::from_iter((0..length / BLOCK_BYTES as u64).map(|at| at * BLOCK_BYTES as u64));
+    let digests = node::cores::map("remuda-digest", node::cores::threads(), &offsets, |offset| {
+        digest_block(&file, *offset, length)
+    });
     let mut planner = FilePlanner::new();
-    let mut zeros = None;
     let mut at = 0;
-    loop {
-        if is_hole(&file, at, length) {
-            let digest =
-                zeros.get_or_insert_with(|| Digest::of(BlockKind::Content, &vec![0; BLOCK_BYTES]));
-            if planner.update_block(*digest) {
-                at += BLOCK_BYTES as u64;
-                continue;
+    for digest in digests {
+        match digest {
+            Ok(digest) if planner.update_block(digest) => at += BLOCK_BYTES as u64,
+            Err(error) if error.kind() != ErrorKind::UnexpectedEof => {
+                return Err(failed("read")(error));
             }
+            _ => break,
         }
+    }
+    // The file may be shorter or longer than it says, as those of /sys and /proc are.
+    let mut buffer = vec![0; (length - at).clamp(1, DIGESTED_BYTES as u64) as usize];
+    loop {
         let count = file.read_at(&mut buffer, at).map_err(failed("read"))?;
         if count == 0 {
             return Ok(planner.finish()?);
@@ -92,6 +90,22 @@ pub(crate) fn plan_file(path: &Path) -> Result<FilePlan, ClientError> {
         planner.update(buffer.get(..count).unwrap_or_default());
         at += count as u64;
     }
+}
+
+/// Returns the digest of the full block at `offset` in a file of `length` bytes.
+fn digest_block(file: &File, offset: u64, length: u64) -> std::io::Result<Digest> {
+    static OF_ZEROS: LazyLock<Digest> =
+        LazyLock::new(|| Digest::of(BlockKind::Content, &vec![0; BLOCK_BYTES]));
+    if is_hole(file, offset, length) {
+        return Ok(*OF_ZEROS);
+    }
+    let mut hasher = BlockHasher::new(BlockKind::Content);
+    let mut buffer = vec![0; DIGESTED_BYTES];
+    for at in (offset..offset + BLOCK_BYTES as u64).step_by(DIGESTED_BYTES) {
+        file.read_exact_at(&mut buffer, at)?;
+        hasher.update(&buffer);
+    }
+    Ok(hasher.finish())
 }
 
 /// Returns true if the whole block at an offset is known to be a hole.
@@ -135,17 +149,15 @@ mod tests {
         std::fs::write(&path, &content).unwrap();
         let plan = plan_file(&path).unwrap();
         assert_eq!(plan, FilePlanner::plan(&content).unwrap());
-        let mut memory = Memory(Arc::from(content.clone()));
-        let mut file = LocalFile(path);
-        let mut buffer = Vec::new();
-        for (offset, length) in [(0, 10), (4_000_000, 1000), (0, content.len() as u64)] {
-            let wanted = &content[offset as usize..(offset + length) as usize];
-            assert_eq!(memory.read(offset, length, &mut buffer).unwrap(), wanted);
-            assert_eq!(file.read(offset, length, &mut buffer).unwrap(), wanted);
+        let sources: [&dyn Source; 2] = [&Memory(Arc::from(content.clone())), &LocalFile(path)];
+        for source in sources {
+            for (offset, length) in [(0, 10), (4_000_000, 1000), (0, content.len())] {
+                let mut buffer = b"head".to_vec();
+                source.append(offset as u64, length, &mut buffer).unwrap();
+                assert!(buffer == [b"head", &content[offset..offset + length]].concat());
+            }
+            assert!(source.append(content.len() as u64, 1, &mut Vec::new()).is_err());
         }
-        let behind = content.len() as u64;
-        assert!(memory.read(behind, 1, &mut buffer).is_err());
-        assert!(file.read(behind, 1, &mut buffer).is_err());
         assert!(matches!(
             plan_file(&folder.path().join("absent")),
             Err(ClientError::File { operation: "open", .. })

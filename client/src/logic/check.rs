@@ -14,7 +14,7 @@ use proto::messages::loss::LossReport;
 use proto::status::RootKind;
 use proto::wire::{WireUuid, bytes_of};
 
-use super::references::{Visitor, content, visit, visit_outputs};
+use super::references::{FILES_AHEAD, Visitor, content, first_reads, visit, visit_outputs};
 use super::transfer::SourceBlock;
 
 pub(crate) mod space;
@@ -51,7 +51,7 @@ pub trait BlockStore {
     /// Returns the verified bytes of a block of either kind, or `None` if they cannot be had now.
     fn read(&mut self, block: BlockId) -> Result<Option<Vec<u8>>, Self::Error>;
 
-    /// Announces blocks that will be read before the next such call.
+    /// Announces blocks that will all be read soon.
     fn read_ahead(&mut self, _blocks: &[BlockId]) {}
 
     /// Returns the replicas of each block. Every needed block comes here at least once.
@@ -157,7 +157,7 @@ pub fn check<S: BlockStore>(
     store: &mut S,
 ) -> Result<Checkup, S::Error> {
     let mut walk = Walk::new(store);
-    let roots = keepers.keepers.iter().map(|it| walk.keeper(it)).collect::<Result<Vec<_>, _>>()?;
+    let roots = walk.keepers(&keepers.keepers)?;
     let open_round = keepers.open_round.filter(|_| is_for_live_set);
     let replaced =
         keepers.keepers.iter().filter(|_| open_round.is_some()).flat_map(|it| &it.replaced);
@@ -285,6 +285,20 @@ impl<'a, S: BlockStore> Walk<'a, S> {
         Walk { store, branches, known, deferred, current: 0, batch, recent, uses: None }
     }
 
+    /// Visits all that these keepers need, and returns their branches.
+    fn keepers(&mut self, keepers: &[Keeper]) -> Result<Vec<usize>, S::Error> {
+        let mut branches = Vec::new();
+        for keepers in keepers.chunks(FILES_AHEAD) {
+            let files = keepers.iter().flat_map(|keeper| &keeper.files);
+            let new = files.filter(|it| !self.known.contains_key(&(it.file, it.kind, it.length)));
+            self.read_ahead(first_reads(new.take(FILES_AHEAD)));
+            for keeper in keepers {
+                branches.push(self.keeper(keeper)?);
+            }
+        }
+        Ok(branches)
+    }
+
     /// Visits all that a keeper needs, and returns its branch.
     fn keeper(&mut self, keeper: &Keeper) -> Result<usize, S::Error> {
         self.current = self.branches.len();
@@ -292,9 +306,7 @@ impl<'a, S: BlockStore> Walk<'a, S> {
         keeper.files.iter().for_each(|file| self.defer(*file));
         self.visit_deferred()?;
         for segments in keeper.segments.chunks(SEGMENTS_AHEAD) {
-            let mut blocks = Vec::from_iter(segments.iter().map(|(segment, _)| BlockId(segment.0)));
-            blocks.retain(|block| self.recent.iter().all(|(known, _)| known != block));
-            self.store.read_ahead(&blocks);
+            self.read_ahead(segments.iter().map(|(segment, _)| BlockId(segment.0)).collect());
             for (segment, wanted) in segments {
                 visit_outputs(self, *segment, (keeper.job.unwrap_or_default(), wanted))?;
                 self.visit_deferred()?;
@@ -305,9 +317,15 @@ impl<'a, S: BlockStore> Walk<'a, S> {
 
     fn visit_deferred(&mut self) -> Result<(), S::Error> {
         let keeper = self.current;
-        while let Some((file, branch)) = self.deferred.pop() {
-            self.current = branch;
-            visit(self, file)?;
+        while !self.deferred.is_empty() {
+            let next = self.deferred.split_off(self.deferred.len().saturating_sub(FILES_AHEAD));
+            if next.len() > 1 {
+                self.read_ahead(first_reads(next.iter().map(|(file, _)| file)));
+            }
+            for (file, branch) in next.into_iter().rev() {
+                self.current = branch;
+                visit(self, file)?;
+            }
         }
         self.current = keeper;
         Ok(())
@@ -370,6 +388,13 @@ impl<S: BlockStore> Visitor for Walk<'_, S> {
             self.batch.unread.push((block, self.current));
         }
         Ok(bytes)
+    }
+
+    fn read_ahead(&mut self, mut blocks: Vec<BlockId>) {
+        blocks.retain(|block| self.recent.iter().all(|(known, _)| known != block));
+        if !blocks.is_empty() {
+            self.store.read_ahead(&blocks);
+        }
     }
 
     fn need(&mut self, block: SourceBlock) -> Result<(), S::Error> {

@@ -22,11 +22,20 @@ use super::transfer::SourceBlock;
 /// The number of output entries that are read from a segment at once (2 MiB).
 const OUTPUTS: u64 = 1 << 15;
 
+/// The number of manifests and small trees that are fetched at once. One by one, each would wait for a seek.
+pub(super) const FILES_AHEAD: usize = 64;
+
+/// The largest tree or description that is fetched early.
+const EARLY_BYTES: u64 = 256 << 10;
+
 pub(crate) trait Visitor {
     type Error;
 
     /// Returns the verified bytes of a block of either kind, or `None` if they cannot be had.
     fn read(&mut self, block: BlockId) -> Result<Option<Arc<Vec<u8>>>, Self::Error>;
+
+    /// Announces blocks that will all be read soon.
+    fn read_ahead(&mut self, _blocks: Vec<BlockId>) {}
 
     /// Takes a block that is needed.
     fn need(&mut self, block: SourceBlock) -> Result<(), Self::Error>;
@@ -94,7 +103,9 @@ fn look_into<V: Visitor>(visitor: &mut V, named: NamedFile) -> Step<(), V> {
         RootKind::File => {}
         RootKind::Tree => {
             let folder = Folder::decode(&opened.read(visitor, whole, TREE_BYTES)?);
-            visit_folder(visitor, &folder.map_err(|_| Stop::Malformed)?)?;
+            let mut large = Vec::new();
+            visit_folder(visitor, &folder.map_err(|_| Stop::Malformed)?, &mut large)?;
+            visit_large(visitor, &large)?;
         }
         RootKind::Segment => opened.outputs(visitor, None)?,
         RootKind::Description => {
@@ -110,22 +121,50 @@ pub(super) fn content(block: BlockId, length: u64) -> SourceBlock {
     SourceBlock { block, kind: BlockKind::Content, length }
 }
 
-/// Visits a plain file whose length is known. Most have one block, which needs no read.
-fn visit_plain<V: Visitor>(visitor: &mut V, file: FileId, length: u64) -> Result<(), V::Error> {
-    match length {
-        0 => visitor.need(content(BlockId(file.0), 0)),
-        _ => visit(visitor, NamedFile { file, kind: RootKind::File, length }),
-    }
+/// Returns the first blocks that visits of these files will read, except for large ones.
+pub(super) fn first_reads<'a>(files: impl Iterator<Item = &'a NamedFile>) -> Vec<BlockId> {
+    let is_small_read = |named: &&NamedFile| {
+        let has_manifest = named.length > BLOCK_BYTES as u64;
+        has_manifest || (named.kind != RootKind::File && (1..=EARLY_BYTES).contains(&named.length))
+    };
+    files.filter(is_small_read).map(|named| BlockId(named.file.0)).collect()
 }
 
-fn visit_folder<V: Visitor>(visitor: &mut V, folder: &Folder) -> Result<(), V::Error> {
+/// Visits a plain file of one block, which needs no read. Adds a larger one to `large`.
+fn visit_plain<V: Visitor>(
+    visitor: &mut V,
+    file: FileId,
+    length: u64,
+    large: &mut Vec<NamedFile>,
+) -> Result<(), V::Error> {
+    if length <= BLOCK_BYTES as u64 {
+        return visitor.need(content(BlockId(file.0), length));
+    }
+    large.push(NamedFile { file, kind: RootKind::File, length });
+    Ok(())
+}
+
+/// Visits plain files whose manifests must be read.
+fn visit_large<V: Visitor>(visitor: &mut V, large: &[NamedFile]) -> Result<(), V::Error> {
+    for files in large.chunks(FILES_AHEAD) {
+        visitor.read_ahead(first_reads(files.iter()));
+        files.iter().try_for_each(|file| visit(visitor, *file))?;
+    }
+    Ok(())
+}
+
+fn visit_folder<V: Visitor>(
+    visitor: &mut V,
+    folder: &Folder,
+    large: &mut Vec<NamedFile>,
+) -> Result<(), V::Error> {
     for entry in folder.entries() {
         match entry.node {
-            Node::File { file, length } => visit_plain(visitor, file, length)?,
+            Node::File { file, length } => visit_plain(visitor, file, length, large)?,
             Node::Tree { tree, length } => {
                 visitor.defer(NamedFile { file: tree, kind: RootKind::Tree, length });
             }
-            Node::Folder(ref folder) => visit_folder(visitor, folder)?,
+            Node::Folder(ref folder) => visit_folder(visitor, folder, large)?,
             Node::Link { .. } => {}
         }
     }
@@ -216,6 +255,7 @@ impl Opened {
             |at: u64| begin + at.min(section.output_count) * size_of::<OutputEntry>() as u64;
         for first in (0..section.output_count).step_by(OUTPUTS as usize) {
             let bytes = self.read(visitor, place(first)..place(first + OUTPUTS), BLOCK_BYTES)?;
+            let mut large = Vec::new();
             for output in items_of::<OutputEntry>(&bytes).ok_or(Stop::Malformed)? {
                 let file = FileId::from(output.file_uuid);
                 let length = output.content_length;
@@ -224,9 +264,10 @@ impl Opened {
                 } else if output.kind == OutputKind::Folder.to_wire() {
                     visitor.defer(NamedFile { file, kind: RootKind::Tree, length });
                 } else {
-                    visit_plain(visitor, file, length)?;
+                    visit_plain(visitor, file, length, &mut large)?;
                 }
             }
+            visit_large(visitor, &large)?;
         }
         Ok(())
     }

@@ -7,37 +7,43 @@
 //! A transfer keeps no content. It requests each block to send from its owner
 //! ([`Output::ReadSource`]) and hands over each piece that arrives ([`Output::Piece`]). The owner
 //! also hashes the source ([`super::files`]) and fetches the ring over its own links to the masters
-//! ([`Output::FetchRing`]).
+//! ([`Output::FetchRing`]). An owner with spare threads also takes over all other work on large blocks;
+//! see `outputs.rs`.
 
+mod checks;
 mod error;
 mod get_state;
 mod gets;
 mod ids;
 mod nodes;
+mod outputs;
 mod pace;
+mod parcels;
 mod protection_state;
 mod protections;
 mod put_state;
 mod puts;
+mod ranges;
 mod referrals;
 mod registers;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
 use std::ops::Range;
 
 use node::logic::network::{NetworkEffect, NetworkEvent, Peer, Sender};
 use node::logic::refusal::Refusal;
-use proto::digest::WrongDigest;
 use proto::ids::{BlockId, FileId, MachineId, NodeId, RequestId};
-use proto::messages::file::{BlockContent, BlockPlace, BlockPresence, BlockReferral, BlockStored};
+use proto::messages::file::{
+    BlockContent, BlockPlace, BlockPresence, BlockRange, BlockReceipt, BlockReferral, BlockStored,
+};
 use proto::messages::register::{RegisterValue, RegisterWritten};
 use proto::messages::session::ErrorReply;
 use proto::record::{Message, Record, RecordError};
 use proto::status::{BlockKind, ErrorCode};
 use proto::time::{Duration, Instant};
 
+pub(crate) use self::checks::{Checked, Unchecked};
 use self::error::TRANSFERS;
 pub use self::error::TransferError;
 use self::get_state::Gets;
@@ -46,6 +52,10 @@ pub(crate) use self::ids::ProtectionId;
 use self::ids::{BlockKey, FetchKey};
 pub use self::ids::{GetId, PutId};
 use self::nodes::{NodeRequest, Nodes};
+use self::outputs::Outputs;
+pub use self::outputs::{BlockFile, Output};
+pub(crate) use self::outputs::{Errand, HEAVY_BYTES};
+pub(crate) use self::parcels::Parcels;
 use self::protection_state::Protections;
 use self::put_state::Puts;
 pub use self::put_state::{PutReport, PutTerms, SourceBlock};
@@ -53,7 +63,6 @@ use super::registers::Registers;
 use super::ring_view::RingView;
 use super::rings::RingAnswer;
 use proto::access::without_key;
-use proto::messages::file::BlockReceipt;
 
 /// The default time for which a block is retried, counted from its first failure.
 pub const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
@@ -66,60 +75,6 @@ const NOTE_AFTER: Duration = Duration::from_secs(2);
 
 /// The delay before a block is retried after all of its nodes failed.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
-
-/// The file in which a storage node on this machine keeps a requested block. The node is not
-/// trusted, so the path may lead to anything.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BlockFile {
-    pub path: Vec<u8>,
-    /// The expected length in bytes, at most the size of a block.
-    pub length: u64,
-    node: NodeId,
-    key: FetchKey,
-}
-
-/// A request or a result that a transfer passes to its owner.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
-    /// Fetch the ring from the masters and pass the reply to [`Transfer::ring_answered`].
-    FetchRing,
-    /// Read a block of a put's source and pass it to [`Transfer::source_read`]. The same block is
-    /// requested again if a node fails.
-    ReadSource {
-        put: PutId,
-        /// The index of the block in the list that the put was started with.
-        index: usize,
-    },
-    /// Read a block from the file of a storage node on this machine and pass it to
-    /// [`Transfer::file_read`].
-    ReadFile(BlockFile),
-    /// A put ended. On success, all replicas of every block are durable.
-    Stored {
-        put: PutId,
-        /// The statistics, or the error.
-        result: Result<PutReport, TransferError>,
-    },
-    /// A file was found.
-    Opened {
-        get: GetId,
-        /// The length of the whole file in bytes.
-        length: u64,
-    },
-    /// Verified bytes of a file or block. Pieces come in any order and do not overlap.
-    Piece {
-        get: GetId,
-        /// The offset of the bytes in the file.
-        offset: u64,
-        /// The bytes.
-        content: Vec<u8>,
-    },
-    /// A get ended. On success, all of its pieces were delivered.
-    Fetched {
-        get: GetId,
-        /// The number of delivered bytes, or the error.
-        result: Result<u64, TransferError>,
-    },
-}
 
 /// A state machine that stores and fetches blocks and files.
 ///
@@ -135,7 +90,7 @@ pub struct Transfer {
     protections: Protections,
     gets: Gets,
     registers: Registers,
-    outputs: VecDeque<Output>,
+    outputs: Outputs,
     give_up_after: Duration,
     /// How long a put waits for a missing replica before it goes on without it, as the storage nodes
     /// last said; `None` for ever.
@@ -170,7 +125,7 @@ impl Transfer {
             protections: Protections::default(),
             gets: Gets::default(),
             registers: Registers::default(),
-            outputs: VecDeque::new(),
+            outputs: Outputs::default(),
             give_up_after: GIVE_UP_AFTER,
             fewer_after: None,
             expects_new_blocks: false,
@@ -256,7 +211,25 @@ impl Transfer {
         content: Result<&[u8], String>,
         effects: &mut Vec<E>,
     ) {
-        self.take_source(now, BlockKey { put, index }, content);
+        let parcels = content.and_then(|content| {
+            Parcels::pack(content.len(), self.waiting_replicas(put, index), |record| {
+                record.extend_from_slice(content);
+                Ok(())
+            })
+        });
+        self.source_packed(now, put, index, parcels, effects);
+    }
+
+    /// Works like [`Transfer::source_read`], for an owner that has made the records itself.
+    pub(crate) fn source_packed<E: From<NetworkEffect>>(
+        &mut self,
+        now: Instant,
+        put: PutId,
+        index: usize,
+        parcels: Result<Parcels, String>,
+        effects: &mut Vec<E>,
+    ) {
+        self.take_source(now, BlockKey { put, index }, parcels);
         self.advance(now, effects);
     }
 
@@ -269,7 +242,21 @@ impl Transfer {
         content: Option<Vec<u8>>,
         effects: &mut Vec<E>,
     ) {
-        self.take_file(now, file.node, file.key, content);
+        match content {
+            Some(content) => self.take_checked(now, file.with(content).check()),
+            None => self.file_unreadable(now, file.wanted.node, file.wanted.key),
+        }
+        self.advance(now, effects);
+    }
+
+    /// Supplies the result of [`Errand::Check`].
+    pub(crate) fn checked<E: From<NetworkEffect>>(
+        &mut self,
+        now: Instant,
+        checked: Checked,
+        effects: &mut Vec<E>,
+    ) {
+        self.take_checked(now, checked);
         self.advance(now, effects);
     }
 
@@ -297,6 +284,23 @@ impl Transfer {
     ) -> Result<GetId, TransferError> {
         let get = self.next_get()?;
         self.begin_block(now, get, block, kind, length);
+        self.advance(now, effects);
+        Ok(get)
+    }
+
+    /// Starts fetching a range of a block of content that has `length` bytes. Only the pieces that cover
+    /// the range travel. Ends with [`Output::Fetched`].
+    #[doc(hidden)]
+    pub fn get_block_range<E: From<NetworkEffect>>(
+        &mut self,
+        now: Instant,
+        block: BlockId,
+        length: usize,
+        range: Range<usize>,
+        effects: &mut Vec<E>,
+    ) -> Result<GetId, TransferError> {
+        let get = self.next_get()?;
+        self.begin_range(now, get, block, length, range);
         self.advance(now, effects);
         Ok(get)
     }
@@ -495,7 +499,18 @@ impl Transfer {
 
     /// Returns the next request or result.
     pub fn next_output(&mut self) -> Option<Output> {
-        self.outputs.pop_front()
+        self.outputs.next_output()
+    }
+
+    /// Makes the transfer leave errands to its owner. [`Transfer::next_output`] then returns nothing
+    /// while an errand is next.
+    pub(crate) fn give_errands(&mut self) {
+        self.outputs.gives_errands = true;
+    }
+
+    /// Returns an errand, if one is next.
+    pub(crate) fn next_errand(&mut self) -> Option<Errand> {
+        self.outputs.next_errand()
     }
 
     /// Panics on a broken invariant.
@@ -565,17 +580,14 @@ impl Transfer {
             }
             BlockContent::TYPE => {
                 let (head, [content]) = record.open::<BlockContent, 1>()?;
-                if content.len() as u64 >= proto::limits::RECEIPTED_BYTES {
-                    let mut receipt = proto::record::encode(&BlockReceipt::default(), &[]);
-                    proto::record::set_request_id(&mut receipt, request);
-                    self.nodes.tell(node, receipt);
+                if let Some(key) = self.content_arrived(now, node, request, content) {
+                    self.take_content(now, node, key, &head, record.share(content));
                 }
-                self.nodes.time_block(now, node, request);
-                match self.nodes.answered(now, node, request) {
-                    Some(NodeRequest::Get(key)) => {
-                        self.take_content(now, node, key, &head, content)
-                    }
-                    other => self.unexpected(now, node, other),
+            }
+            BlockRange::TYPE => {
+                let (head, [proof, content]) = record.open::<BlockRange, 2>()?;
+                if let Some(key) = self.content_arrived(now, node, request, content) {
+                    self.take_range(now, node, key, &head, proof, record.share(content));
                 }
             }
             BlockPlace::TYPE => {
@@ -623,6 +635,29 @@ impl Transfer {
             _ => self.unexpected_records += 1,
         }
         Ok(())
+    }
+
+    /// Ends the request that `content` answers, and returns its fetch.
+    fn content_arrived(
+        &mut self,
+        now: Instant,
+        node: NodeId,
+        request: RequestId,
+        content: &[u8],
+    ) -> Option<FetchKey> {
+        if content.len() as u64 >= proto::limits::RECEIPTED_BYTES {
+            let mut receipt = proto::record::encode(&BlockReceipt::default(), &[]);
+            proto::record::set_request_id(&mut receipt, request);
+            self.nodes.tell(node, receipt);
+        }
+        self.nodes.time_block(now, node, request);
+        match self.nodes.answered(now, node, request) {
+            Some(NodeRequest::Get(key)) => Some(key),
+            other => {
+                self.unexpected(now, node, other);
+                None
+            }
+        }
     }
 
     /// Handles a record that does not match the request with its number. Usually it is a late reply
@@ -751,9 +786,4 @@ impl Transfer {
             NodeRequest::Register(key) => self.registers.failed(now, node, key, why),
         }
     }
-}
-
-/// Formats the error text for bytes that do not match the requested block.
-fn wrong_bytes(wrong: WrongDigest) -> String {
-    format!("it sent wrong bytes: {wrong}")
 }

@@ -115,6 +115,9 @@ message! {
             holder_uuid: WireUuid,
             /// Bytes of `address`.
             address_length: u64,
+            /// 1 if the sender wants `block_range`, which it can verify. The range must then consist of
+            /// whole pieces. Nodes before 0.5.0 answer with `block_content`.
+            wants_proof: u8,
         }
     }
     parts {
@@ -182,6 +185,27 @@ message! {
     }
     parts {
         /// The bytes.
+        content: [u8; "bytes"] by content_length,
+    }
+}
+
+message! {
+    /// A range of a block of content, with a proof that it belongs to the block's UUID. A block is
+    /// divided into pieces of 64 KiB, of which it must have at least two.
+    BlockRange {
+        /// The block.
+        block_uuid: WireUuid,
+        /// Length of the whole block in bytes.
+        block_length: u64,
+        /// Bytes of `proof`.
+        proof_length: u64,
+        /// Bytes of `content`.
+        content_length: u64,
+    }
+    parts {
+        /// The BLAKE3 chaining value of each piece of the block, in order, with 32 bytes each.
+        proof: [u8; "bytes"] by proof_length,
+        /// The requested bytes.
         content: [u8; "bytes"] by content_length,
     }
 }

@@ -70,7 +70,7 @@ impl Storage {
         self.raised(now, Touch { block, stamp, replica_count }, effects);
         let others = if put.is_short == 1 { OtherReplicas::Missing } else { OtherReplicas::Stored };
         let ticket = self.works.begin(Pending::Put { requester, held, bytes, others });
-        let content = content.to_vec();
+        let content = record.share(content);
         effects.push(Effect::Put(Put { ticket, block, kind, stamp, replica_count, content }));
     }
 
@@ -104,7 +104,7 @@ impl Storage {
             }
             Err(PutError::WrongDigest) => ErrorCode::WrongDigest,
             Err(PutError::TooLarge) => ErrorCode::TooLarge,
-            Err(PutError::DiskFull) => {
+            Err(PutError::DiskFull | PutError::TooManyBlocks) => {
                 self.expectations.full(now);
                 ErrorCode::DiskFull
             }
@@ -171,9 +171,13 @@ impl Storage {
         self.hot.reading.extend(holder.map(|holder| (ticket, holder)));
         // A storage node assembles several blocks before any digest check, so verify here.
         let proof = if requester.is_storage { Verifier::Here } else { Verifier::Receiver };
-        let form = match get.is_beside == 1 && (get.offset, get.length) == (0, 0) {
-            true => Form::Place,
-            false => Form::Record { offset: get.offset, length: get.length, proof },
+        let BlockGet { offset, length, .. } = get;
+        let form = if get.wants_proof == 1 {
+            Form::Range { offset, length }
+        } else if get.is_beside == 1 && (offset, length) == (0, 0) {
+            Form::Place
+        } else {
+            Form::Record { offset, length, proof }
         };
         effects.push(Effect::Read { ticket, block, form });
     }

@@ -8,6 +8,7 @@ use proto::manifest::Manifest;
 use proto::messages::file::StorageCounters;
 use proto::status::BlockKind;
 
+use super::reads::{DiskCursor, DiskListing};
 use super::register_changes::{Job, JobDone};
 use super::ticket::Ticket;
 use super::writes::{Put, PutDone, PutError, Touch};
@@ -48,6 +49,11 @@ pub enum Event<'a> {
         held: Vec<BlockMetadata>,
         /// The total number of blocks on this node.
         total: u64,
+    },
+    /// [`Effect::ListOnDisk`] is done.
+    ListedOnDisk {
+        ticket: Ticket,
+        listing: DiskListing,
     },
     /// [`Effect::Count`] is done. Each readable block has its replica count.
     Counted {
@@ -130,6 +136,8 @@ pub enum Form {
         /// The side that verifies a whole block. For a partial read, this node always verifies.
         proof: Verifier,
     },
+    /// A `block_range` record.
+    Range { offset: u64, length: u64 },
     /// A `block_place` record with the path of the block's own file; the content is not read. A
     /// block without its own file is read whole, as a `block_content` record.
     Place,
@@ -228,6 +236,8 @@ pub enum Effect {
         /// The maximum number of blocks to list.
         limit: usize,
     },
+    /// Lists stored blocks in their order on the disk. Completed by [`Event::ListedOnDisk`].
+    ListOnDisk { ticket: Ticket, cursor: DiskCursor, limit: usize },
     /// Looks blocks up in the index, and writes nothing. Completed by [`Event::Counted`].
     Count { ticket: Ticket, blocks: Vec<BlockId> },
     /// Reads a block and verifies its digest. Completed by [`Event::Verified`].

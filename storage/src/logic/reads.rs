@@ -17,6 +17,36 @@ pub struct BlockMetadata {
     pub replica_count: u8,
 }
 
+/// The place of a block in the order of the disk. Compaction only moves a block to a later place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DiskPlace {
+    pub(crate) volume: u32,
+    /// Files of their own follow the volume that lists them.
+    pub(crate) has_own_file: bool,
+    /// The offset in the volume, or the folder of the file.
+    pub(crate) position: u32,
+    pub(crate) block: BlockId,
+}
+
+/// The point at which a listing in the order of the disk begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskCursor {
+    Start,
+    After(DiskPlace),
+    /// After the block that follows this UUID, which serves as a random place.
+    Near(BlockId),
+}
+
+/// Blocks in their order on the disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DiskListing {
+    pub held: Vec<BlockMetadata>,
+    /// The cursor for the following blocks, or `None` if there were none.
+    pub next: Option<DiskCursor>,
+    /// The number of all blocks on this node.
+    pub total: u64,
+}
+
 /// Why a block could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
@@ -26,8 +56,8 @@ pub enum ReadError {
     /// The content does not match the digest. The node has dropped the block.
     #[error("the block is damaged here; read another replica")]
     Damaged,
-    /// The requested offset is past the end of the block.
-    #[error("the block ends before the offset that is asked for")]
+    /// The requested offset is past the end of the block, or the range can have no proof.
+    #[error("the block has no such range")]
     Range,
     /// An I/O error. The block counts as absent until a read succeeds.
     #[error("the disk failed; read another replica")]

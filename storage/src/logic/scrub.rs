@@ -1,8 +1,8 @@
 //! Verifies the digest of every local block once per period, or immediately on a user's request.
 //!
 //! The scrub reads one block at a time, spread evenly over the period, so that it barely affects
-//! readers. It starts at a random block, so that a node that restarts often still covers all
-//! blocks. See `repair.rs` for the repair of damaged blocks.
+//! readers. It follows the order of the disk, because a seek for each block would take longer than the
+//! period. It starts at a random block, so that a node that restarts often still covers all blocks. See `repair.rs` for the repair of damaged blocks.
 
 use std::collections::VecDeque;
 
@@ -11,11 +11,12 @@ use proto::ids::BlockId;
 use proto::time::{Duration, Instant};
 
 use super::pending_effects::{Pending, PendingEffects};
+use super::reads::{DiskCursor, DiskListing};
 use super::{Effect, Ticket};
 use crate::disk::{BlockMetadata, ReadError};
 
-/// The number of blocks listed at once.
-const LIST_COUNT: usize = 256;
+/// The number of blocks listed at once. Each listing looks at the whole index, so there must be few.
+const LIST_COUNT: usize = 1 << 16;
 
 /// The delay before an empty node looks for blocks again.
 const EMPTY_PAUSE: Duration = Duration::from_secs(60);
@@ -32,10 +33,8 @@ pub(super) struct ScrubProgress {
 #[derive(Debug)]
 pub(super) struct Scrub {
     period: Duration,
-    /// The last block listed so far.
-    cursor: Option<BlockId>,
-    /// True if the listing has reached the last block and will wrap around.
-    is_at_end: bool,
+    /// The start of the next listing, or `None` if the last block is listed.
+    cursor: Option<DiskCursor>,
     listed: VecDeque<BlockMetadata>,
     listing: Option<Ticket>,
     verifying: Option<(Ticket, BlockMetadata)>,
@@ -49,8 +48,7 @@ impl Scrub {
     pub(super) fn new(period: Duration, rng: &mut Rng) -> Scrub {
         Scrub {
             period,
-            cursor: Some(BlockId(rng.u128(..))),
-            is_at_end: false,
+            cursor: Some(DiskCursor::Near(BlockId(rng.u128(..)))),
             listed: VecDeque::new(),
             listing: None,
             verifying: None,
@@ -71,7 +69,8 @@ impl Scrub {
         if self.urgent.is_none() && round > self.progress.round {
             self.urgent = Some(round);
             (self.progress.done, self.progress.total) = (0, 0);
-            (self.cursor, self.is_at_end, self.listing) = (None, false, None);
+            self.cursor = Some(DiskCursor::Start);
+            self.listing = None;
             self.listed.clear();
             self.due = now;
         }
@@ -84,34 +83,28 @@ impl Scrub {
             effects.push(Effect::Verify { ticket, block: held.block });
             return false;
         }
-        if self.is_at_end {
-            (self.cursor, self.is_at_end) = (None, false);
-            if let Some(round) = self.urgent.take() {
-                self.progress = ScrubProgress { round, done: 0, total: 0 };
-                self.due = now + EMPTY_PAUSE;
-                return true;
-            }
+        if self.cursor.is_none()
+            && let Some(round) = self.urgent.take()
+        {
+            self.progress = ScrubProgress { round, done: 0, total: 0 };
+            self.due = now + EMPTY_PAUSE;
+            return true;
         }
         let ticket = works.begin(Pending::ListScrub);
         self.listing = Some(ticket);
-        effects.push(Effect::List { ticket, after: self.cursor, limit: LIST_COUNT });
+        let cursor = self.cursor.unwrap_or(DiskCursor::Start);
+        effects.push(Effect::ListOnDisk { ticket, cursor, limit: LIST_COUNT });
         false
     }
 
     /// Handles the next listed blocks.
-    pub(super) fn listed(
-        &mut self,
-        now: Instant,
-        ticket: Ticket,
-        held: Vec<BlockMetadata>,
-        total: u64,
-    ) {
+    pub(super) fn listed(&mut self, now: Instant, ticket: Ticket, listing: DiskListing) {
         if self.listing != Some(ticket) {
             return;
         }
+        let DiskListing { held, next, total } = listing;
         self.listing = None;
-        self.is_at_end = held.len() < LIST_COUNT;
-        self.cursor = held.last().map(|held| held.block).or(self.cursor);
+        self.cursor = next;
         self.listed = held.into();
         if self.urgent.is_some() {
             self.progress.total = self.progress.total.max(total);
@@ -142,7 +135,7 @@ impl Scrub {
 
     /// Returns true if a requested round has no block left to begin.
     pub(super) fn is_ending(&self) -> bool {
-        self.urgent.is_some() && self.is_at_end && self.listed.is_empty()
+        self.urgent.is_some() && self.cursor.is_none() && self.listed.is_empty()
     }
 
     pub(super) fn progress(&self) -> ScrubProgress {

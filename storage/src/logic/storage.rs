@@ -121,14 +121,16 @@ impl Storage {
                     });
                 }
             },
-            Event::Listed { ticket, held, total } => match self.works.end(ticket) {
-                Some(Pending::ListScrub) => self.scrub.listed(now, ticket, held, total),
-                _ => {
-                    self.with_reconcile(now, effects, |it, context| {
-                        it.listed(context, ticket, &held, total);
-                    });
-                }
-            },
+            Event::Listed { ticket, held, total } => {
+                self.works.end(ticket);
+                self.with_reconcile(now, effects, |it, context| {
+                    it.listed(context, ticket, &held, total);
+                });
+            }
+            Event::ListedOnDisk { ticket, listing } => {
+                self.works.end(ticket);
+                self.scrub.listed(now, ticket, listing);
+            }
             Event::Verified { ticket, result } => {
                 self.works.end(ticket);
                 let total = self.space.map_or(0, |space| space.counters.block_count);

@@ -1,5 +1,6 @@
 //! The writes that the logic requests from the disk, and their results.
 
+use bytes::Bytes;
 use proto::ids::BlockId;
 use proto::status::BlockKind;
 
@@ -19,7 +20,7 @@ pub struct Put {
     /// exists, the higher number wins.
     pub replica_count: u8,
     /// The block's content.
-    pub content: Vec<u8>,
+    pub content: Bytes,
 }
 
 impl Put {
@@ -55,9 +56,11 @@ pub enum PutError {
     /// The content exceeds the size limit for its kind of block.
     #[error("the block is larger than blocks of its kind may be")]
     TooLarge,
-    /// The disk or the index is full.
     #[error("the disk is full")]
     DiskFull,
+    /// The index is full.
+    #[error("the node has as many blocks as one node can hold; add storage nodes")]
+    TooManyBlocks,
     /// The disk failed. After a failed sync, the node stores nothing until it restarts.
     #[error("the disk failed; see the node's log")]
     Failed,

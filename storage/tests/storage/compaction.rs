@@ -23,7 +23,14 @@ fn block_of(seed: u64, length: usize) -> Put {
     Rng::with_seed(1000 + seed).fill(&mut content);
     let kind = BlockKind::Content;
     let block = Digest::of(kind, &content).block_id();
-    Put { ticket: Ticket(seed), block, kind, stamp: seed, replica_count: 0, content }
+    Put {
+        ticket: Ticket(seed),
+        block,
+        kind,
+        stamp: seed,
+        replica_count: 0,
+        content: content.into(),
+    }
 }
 
 fn store_all(disk: &mut Disk, puts: &[Put]) {
@@ -269,6 +276,7 @@ const REAL: DiskLimits = DiskLimits {
     inline_bytes: 64 << 10,
     prepared_bytes: 64 << 10,
     file_threads: 2,
+    block_count: u64::MAX,
     volume_bytes: 1 << 20,
     volume_records: 10_000,
     volume_files: 100,

@@ -25,6 +25,7 @@ pub(crate) const LIMITS: DiskLimits = DiskLimits {
     volume_files: 2,
     reserve_bytes: 4096,
     step_bytes: 1500,
+    block_count: u64::MAX,
 };
 
 fn folder() -> PathBuf {
@@ -57,7 +58,7 @@ fn content(number: u64) -> Vec<u8> {
     content
 }
 
-fn put(number: u64) -> Put {
+pub(crate) fn put(number: u64) -> Put {
     static PUTS: LazyLock<Vec<Put>> = LazyLock::new(|| (0..64).map(make_put).collect());
     PUTS.get(number as usize).cloned().unwrap_or_else(|| make_put(number))
 }
@@ -67,7 +68,14 @@ fn make_put(number: u64) -> Put {
     let kind = if number.is_multiple_of(5) { BlockKind::Manifest } else { BlockKind::Content };
     let block = Digest::of(kind, &content).block_id();
     let replica_count = (number % 4) as u8;
-    Put { ticket: Ticket(number), block, kind, stamp: number, replica_count, content }
+    Put {
+        ticket: Ticket(number),
+        block,
+        kind,
+        stamp: number,
+        replica_count,
+        content: content.into(),
+    }
 }
 
 /// Stores blocks and returns the results in the order of `numbers`.
@@ -575,11 +583,19 @@ fn touches_share_one_sync_and_need_none_if_no_value_rises() {
 }
 
 #[test]
+fn a_node_at_its_limit_of_blocks_says_so_and_still_confirms_those_that_it_has() {
+    let mut disk = open(&new_files(), DiskLimits { block_count: 2, ..LIMITS });
+    store(&mut disk, &[1, 2]);
+    let expected = [Err(PutError::TooManyBlocks), Ok(Stored { was_present: true })];
+    assert_eq!(store(&mut disk, &[3, 1]), expected);
+}
+
+#[test]
 fn a_put_with_a_wrong_digest_is_refused_before_any_write() {
     let files = new_files();
     let mut disk = open(&files, LIMITS);
     let mut wrong = put(1);
-    wrong.content.push(0);
+    wrong.content = [&wrong.content[..], b"?"].concat().into();
     let mut wrong_kind = put(2);
     wrong_kind.kind = BlockKind::Manifest;
     let syncs = files.syncs();
@@ -592,7 +608,8 @@ fn a_put_with_a_wrong_digest_is_refused_before_any_write() {
     let content = vec![0; proto::limits::BLOCK_BYTES + 1];
     let block = Digest::of(BlockKind::Content, &content).block_id();
     let kind = BlockKind::Content;
-    let large = Put { ticket: Ticket(0), block, kind, stamp: 0, replica_count: 0, content };
+    let large =
+        Put { ticket: Ticket(0), block, kind, stamp: 0, replica_count: 0, content: content.into() };
     assert_eq!(disk.store(vec![large])[0].result, Err(PutError::TooLarge));
     assert_eq!(files.syncs(), syncs);
 }

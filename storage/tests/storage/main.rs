@@ -7,6 +7,7 @@ mod collections;
 mod compaction;
 mod disk;
 mod node;
+mod reading;
 mod registers;
 mod ring;
 mod service;

@@ -24,7 +24,7 @@ fn put(number: u8) -> Put {
     let content = vec![number; usize::from(number) * 40 + 1];
     let kind = BlockKind::Content;
     let block = Digest::of(kind, &content).block_id();
-    Put { ticket: Ticket(0), block, kind, stamp: 1, replica_count: 0, content }
+    Put { ticket: Ticket(0), block, kind, stamp: 1, replica_count: 0, content: content.into() }
 }
 
 /// Opens volumes with limits that give sealed volumes, and blocks in their own files.

@@ -9,10 +9,11 @@ use std::ops::Range;
 
 use client::logic::client::{Client, Done};
 use client::logic::files::{BlockSource, FilePlan, FilePlanner};
-use client::logic::transfer::{GetId, Output, PutId, PutTerms, TransferError};
+use client::logic::transfer::{GetId, Output, PutId, PutTerms, SourceBlock, TransferError};
 use fastrand::Rng;
 use node::logic::network::{NetworkEffect, NetworkLimits};
 use proto::ids::{FileId, JobId, NodeId, TaskIndex};
+use proto::limits::BLOCK_BYTES;
 use proto::time::{Duration, Instant};
 
 use super::Edge;
@@ -62,6 +63,8 @@ struct TrackedFile {
 struct Reading {
     pub(crate) file: usize,
     wanted: Range<u64>,
+    /// The place in the file from which the offsets of pieces count.
+    base: u64,
     read: u64,
 }
 
@@ -163,12 +166,23 @@ impl FileClient {
         wanted: Range<u64>,
         effects: &mut Vec<NetworkEffect>,
     ) {
-        let FilePlan { file: id, length, .. } = self.files[file].plan;
+        let plan = &self.files[file].plan;
         let transfer = self.logic.transfer_mut();
-        let get = transfer.get_file(now, id, wanted.clone(), None, effects);
+        let index = wanted.start as usize / BLOCK_BYTES;
+        let block_start = (index * BLOCK_BYTES) as u64;
+        // Half of the short reads fetch only a proven range of their block.
+        let is_range = wanted.start % 2 == 1 && wanted.end <= block_start + BLOCK_BYTES as u64;
+        let base = if is_range { block_start } else { 0 };
+        let get = if is_range {
+            let SourceBlock { block, length, .. } = plan.blocks[index];
+            let range = (wanted.start - base) as usize..(wanted.end - base) as usize;
+            transfer.get_block_range(now, block, length as usize, range, effects)
+        } else {
+            transfer.get_file(now, plan.file, wanted.clone(), None, effects)
+        };
         let get = get.expect("a client has few transfers");
-        let wanted = wanted.start.min(length)..wanted.end.min(length);
-        self.readings.insert(get, Reading { file, wanted, read: 0 });
+        let wanted = wanted.start.min(plan.length)..wanted.end.min(plan.length);
+        self.readings.insert(get, Reading { file, wanted, base, read: 0 });
     }
 
     fn transferred(
@@ -203,6 +217,7 @@ impl FileClient {
             Output::Piece { get, offset, content } => {
                 let Some(reading) = self.readings.get_mut(&get) else { return };
                 let kept = &self.files[reading.file];
+                let offset = reading.base + offset;
                 let begin = usize::try_from(offset).unwrap_or(usize::MAX);
                 let own = kept.content.get(begin..begin.saturating_add(content.len()));
                 if own != Some(&content[..]) {
@@ -257,7 +272,7 @@ impl FileClient {
         result: Result<u64, TransferError>,
         requests: &mut Vec<Request>,
     ) {
-        let Some(Reading { file, wanted, read }) = self.readings.remove(&get) else { return };
+        let Some(Reading { file, wanted, read, .. }) = self.readings.remove(&get) else { return };
         let kept = &mut self.files[file];
         let id = kept.plan.file;
         match result {

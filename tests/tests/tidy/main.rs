@@ -92,7 +92,7 @@ const CONFINED: &[(&str, &[&str])] = &[
 ];
 
 /// The only dependencies that `proto` may have outside its tests, so that it stays cheap to use.
-const PROTO_USES: &[&str] = &["blake3", "bytemuck", "postcard", "serde", "uuid"];
+const PROTO_USES: &[&str] = &["blake3", "bytemuck", "bytes", "postcard", "serde", "uuid"];
 
 /// Names that logic modules must not use, because they do I/O or are nondeterministic.
 const IMPURE: &[&str] = &[

@@ -54,7 +54,7 @@ pub(crate) fn measure<S: BlockStore>(
 ) -> Result<SpaceTallies, S::Error> {
     let mut walk = Walk::new(store);
     walk.uses = Some(Vec::new());
-    let roots = keepers.iter().map(|keeper| walk.keeper(keeper)).collect::<Result<Vec<_>, _>>()?;
+    let roots = walk.keepers(keepers)?;
     let mut uses = walk.uses.take().unwrap_or_default();
     uses.sort_unstable();
     uses.dedup_by_key(|used| (used.block, used.branch));

@@ -8,7 +8,7 @@ use proto::status::OutputKind;
 use proto::tree::{Entry, Folder, Node};
 
 use super::*;
-use crate::logic::files::{BlockSource, FilePlanner};
+use crate::logic::files::{BlockSource, FilePlan, FilePlanner};
 
 #[derive(Clone, Default)]
 struct Memory {
@@ -16,12 +16,21 @@ struct Memory {
     unreadable: Option<BlockId>,
     has_silent_node: bool,
     visited: BTreeSet<BlockId>,
+    announced: BTreeSet<BlockId>,
+    /// The number of times that the walk would have waited for a round trip.
+    wait_count: usize,
 }
 
 impl BlockStore for Memory {
     type Error = ();
 
+    fn read_ahead(&mut self, blocks: &[BlockId]) {
+        self.announced.extend(blocks);
+        self.wait_count += 1;
+    }
+
     fn read(&mut self, block: BlockId) -> Result<Option<Vec<u8>>, ()> {
+        self.wait_count += usize::from(!self.announced.remove(&block));
         Ok(self.blocks.get(&block).filter(|_| self.unreadable != Some(block)).cloned())
     }
 
@@ -57,6 +66,7 @@ impl Memory {
 
     fn harms(&mut self, keepers: &Keepers) -> (Vec<Harm>, bool) {
         let checkup = check(keepers, true, self).unwrap();
+        assert!(self.announced.is_empty(), "a block that is never read would stay in memory");
         (checkup.harmed.iter().map(|it| it.harm).collect(), checkup.proven_round.is_some())
     }
 }
@@ -92,6 +102,34 @@ fn each_missing_block_is_reported_and_one_that_names_others_stops_the_live_set()
         assert_eq!(store.harms(&keepers), (vec![Harm::GivenUp; 2], true));
         store.has_silent_node = true;
         assert_eq!(store.harms(&keepers), (vec![Harm::Away; 2], is_leaf));
+    }
+}
+
+#[test]
+fn manifests_are_read_side_by_side_under_names_and_in_folders() {
+    let mut store = Memory::default();
+    let length = 2 * BLOCK_BYTES as u64;
+    let files = Vec::from_iter((0..=255).map(|number| {
+        let digests = vec![proto::digest::Digest([number; 32]); 2];
+        let plan = FilePlan::of_manifest(&proto::manifest::Manifest::new(length, digests).unwrap());
+        store.blocks.insert(plan.blocks[0].block, Vec::new());
+        store.blocks.insert(BlockId(plan.file.0), plan.manifest.unwrap());
+        NamedFile { file: plan.file, kind: RootKind::File, length }
+    }));
+    let entries = files.iter().enumerate().map(|(number, named)| Entry {
+        name: format!("{number:03}").into(),
+        mode: 0o644,
+        modified: None,
+        node: Node::File { file: named.file, length },
+    });
+    let tree = Folder::new(entries.collect()).unwrap().encode().unwrap().root;
+    let tree = store.put(&tree.bytes, RootKind::Tree);
+    for roots in [files, vec![tree]] {
+        let keepers = roots.iter().map(|root| Keeper { files: vec![*root], ..Keeper::default() });
+        let keepers = Keepers { keepers: keepers.collect(), ..Keepers::default() };
+        let mut store = store.clone();
+        assert_eq!(store.harms(&keepers).0, []);
+        assert!(store.visited.len() >= 512 && store.wait_count <= 5, "{}", store.wait_count);
     }
 }
 

@@ -59,7 +59,10 @@ pub(super) struct Fetch {
     pub(super) referral: Referral,
     pub(super) block: BlockId,
     pub(super) expected: Expected,
+    /// The expected length of the reply.
     pub(super) length: u64,
+    /// The pieces to ask for, or `None` for the whole block.
+    pub(super) range: Option<Range<usize>>,
     /// The nodes to try, starting with the owners in the newest version.
     pub(super) places: Vec<(NodeId, Tried)>,
     pub(super) owner_count: usize,
@@ -94,7 +97,15 @@ impl Fetch {
 #[derive(Debug)]
 pub(super) enum Target {
     Block,
-    File { file: FileId, range: Range<u64> },
+    /// A range of a block that has `length` bytes.
+    Range {
+        length: usize,
+        range: Range<usize>,
+    },
+    File {
+        file: FileId,
+        range: Range<u64>,
+    },
 }
 
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use proto::digest::{recognise, verify};
+use bytes::Bytes;
 use proto::ids::{BlockId, FileId, NodeId};
 use proto::limits;
 use proto::manifest::Manifest;
@@ -17,11 +17,12 @@ use proto::record::encode;
 use proto::status::{BlockKind, ErrorCode};
 use proto::time::{Duration, Instant};
 
+use super::checks::{Checked, RangeProof, Unchecked, Wanted};
 use super::get_state::{Expected, Fetch, Get, HEAD, Referral, Target, Tried};
 use super::ids::{FetchKey, GetId};
 use super::nodes::{Node, NodeRequest};
 use super::pace::LARGE_BYTES;
-use super::{BlockFile, Output, RETRY_DELAY, Transfer, TransferError, UNREACHABLE, wrong_bytes};
+use super::{BlockFile, Output, RETRY_DELAY, Transfer, TransferError, UNREACHABLE};
 
 /// The maximum number of requested but unconsumed bytes per file. Eight blocks is an estimate that
 /// lets several nodes send at once.
@@ -78,7 +79,7 @@ impl Transfer {
         self.begin_fetch(now, key, BlockId(file.0), Expected::Either, length);
     }
 
-    fn begin_fetch(
+    pub(super) fn begin_fetch(
         &mut self,
         now: Instant,
         key: FetchKey,
@@ -86,14 +87,16 @@ impl Transfer {
         expected: Expected,
         length: u64,
     ) {
-        let is_block =
-            self.gets.gets.get(&key.get).is_some_and(|it| matches!(it.target, Target::Block));
+        let target = self.gets.gets.get(&key.get).map(|it| &it.target);
+        let is_block = matches!(target, Some(Target::Block));
         let is_shared = is_block && expected == Expected::Kind(BlockKind::Content);
+        let range = target.and_then(Target::pieces);
         let fetch = Fetch {
             referral: if is_shared { Referral::Welcome } else { Referral::Unwanted },
             block,
             expected,
-            length,
+            length: range.as_ref().map_or(length, |range| range.len() as u64),
+            range,
             places: Vec::new(),
             owner_count: 0,
             needed_count: 0,
@@ -242,7 +245,7 @@ impl Transfer {
         }
     }
 
-    fn fail_get(&mut self, get: GetId, error: TransferError) {
+    pub(super) fn fail_get(&mut self, get: GetId, error: TransferError) {
         if self.gets.gets.contains_key(&get) {
             self.forget_get(get);
             self.outputs.push_back(Output::Fetched { get, result: Err(error) });
@@ -379,6 +382,9 @@ impl Transfer {
                 sends_receipt: 1,
                 is_spare: is_spare.into(),
                 awaits_holder: awaits_holder.into(),
+                offset: fetch.range.as_ref().map_or(0, |range| range.start as u64),
+                length: fetch.range.as_ref().map_or(0, |range| range.len() as u64),
+                wants_proof: fetch.range.is_some().into(),
                 ..Default::default()
             };
             if let Some(request) = self.nodes.book(now, node, NodeRequest::Get(key), fetch.length) {
@@ -464,7 +470,7 @@ impl Transfer {
         node: NodeId,
         key: FetchKey,
         head: &BlockContent,
-        content: &[u8],
+        content: Bytes,
     ) {
         let Some(fetch) = self.gets.fetches.get(&key) else {
             return;
@@ -472,10 +478,14 @@ impl Transfer {
         let is_whole = head.offset == 0
             && head.block_length == content.len() as u64
             && BlockId::from(head.block_uuid) == fetch.block;
-        if !is_whole {
-            return self.get_failed(now, node, key, "it sent another block, or a piece of one");
+        if is_whole {
+            self.take_bytes(now, node, key, content, None);
+        } else if fetch.range.is_some() {
+            // A node before 0.5.0 gives no proof.
+            self.ask_for_whole(now, node, key);
+        } else {
+            self.get_failed(now, node, key, "it sent another block, or a piece of one");
         }
-        self.take_bytes(now, node, key, Cow::Borrowed(content));
     }
 
     /// Handles the reply of a node on this machine with the path of a block's file.
@@ -496,47 +506,54 @@ impl Transfer {
             return self.get_failed(now, node, key, "it says where another block lies");
         }
         let path = path.to_vec();
-        self.outputs.push_back(Output::ReadFile(BlockFile { path, length, node, key }));
+        let wanted = Wanted { node, key, block: fetch.block, expected: fetch.expected };
+        self.outputs.push_back(Output::ReadFile(BlockFile { path, length, wanted }));
     }
 
-    pub(super) fn take_file(
-        &mut self,
-        now: Instant,
-        node: NodeId,
-        key: FetchKey,
-        content: Option<Vec<u8>>,
-    ) {
-        if let Some(content) = content {
-            return self.take_bytes(now, node, key, Cow::Owned(content));
-        }
+    pub(super) fn file_unreadable(&mut self, now: Instant, node: NodeId, key: FetchKey) {
         if let Some(state) = self.nodes.get_mut(node) {
             state.is_closed = true;
         }
         self.get_again(now, node, key);
     }
 
-    /// Verifies that the bytes are the requested block.
-    fn take_bytes(&mut self, now: Instant, node: NodeId, key: FetchKey, content: Cow<'_, [u8]>) {
+    /// Has the bytes compared with the requested block. The node counts as asked until that is done.
+    pub(super) fn take_bytes(
+        &mut self,
+        now: Instant,
+        node: NodeId,
+        key: FetchKey,
+        content: Bytes,
+        range: Option<RangeProof>,
+    ) {
         let Some(fetch) = self.gets.fetches.get(&key) else {
             return;
         };
-        let block = fetch.block;
-        let proven = match fetch.expected {
-            Expected::Kind(kind) => verify(kind, block, &content).map(|_| kind),
-            Expected::Either => recognise(block, &content).map(|(kind, _)| kind),
-        };
-        match proven {
+        let wanted = Wanted { node, key, block: fetch.block, expected: fetch.expected };
+        if let Some(checked) = self.outputs.check(Unchecked { wanted, content, range }) {
+            self.take_checked(now, checked);
+        }
+    }
+
+    pub(super) fn take_checked(&mut self, now: Instant, checked: Checked) {
+        let Checked { bytes, verdict } = checked;
+        let Wanted { node, key, block, .. } = bytes.wanted;
+        // Another node may have delivered the block meanwhile.
+        if !self.gets.fetches.contains_key(&key) {
+            return;
+        }
+        match verdict {
             Ok(kind) if self.nodes.is_holder(node) => {
                 self.holder_reached();
-                self.take_verified(key, kind, content);
+                self.take_verified(kind, bytes);
             }
             Err(_) if self.nodes.is_holder(node) => {
                 _ = self.leave_holder(now, node, key, "it sent wrong bytes")
             }
-            Ok(kind) => self.take_verified(key, kind, content),
+            Ok(kind) => self.take_verified(kind, bytes),
             Err(wrong) => {
                 self.request_verification(node, block);
-                self.get_failed(now, node, key, &wrong_bytes(wrong));
+                self.get_failed(now, node, key, &format!("it sent wrong bytes: {wrong}"));
             }
         }
     }
@@ -554,14 +571,26 @@ impl Transfer {
         self.nodes.tell(node, encode(&piece, &[]));
     }
 
-    fn take_verified(&mut self, key: FetchKey, kind: BlockKind, content: Cow<'_, [u8]>) {
+    fn take_verified(&mut self, kind: BlockKind, bytes: Unchecked) {
+        let Unchecked { wanted: Wanted { key, block, .. }, content, range: proven } = bytes;
         let id = key.get;
         self.end_fetch(key);
         let Some(get) = self.gets.gets.get_mut(&id) else {
             return;
         };
         match &get.target {
-            Target::Block => self.deliver(id, 0, content.into_owned()),
+            Target::Block => self.deliver(id, 0, content),
+            Target::Range { length, range } => {
+                if proven.is_none() && content.len() != *length {
+                    let why = format!("it has {} bytes, and not {length}", content.len());
+                    let error = TransferError::NotAFile { file: FileId(block.0), why };
+                    return self.fail_get(id, error);
+                }
+                let begin = proven.map_or(0, |it| it.offset);
+                let piece = content.slice(range.start - begin..range.end - begin);
+                let offset = range.start as u64;
+                self.deliver(id, offset, piece);
+            }
             Target::File { file, range } if key.index == HEAD && kind == BlockKind::Manifest => {
                 let manifest = match Manifest::open(*file, &content) {
                     Ok(manifest) => manifest,
@@ -603,8 +632,9 @@ impl Transfer {
                 // Only the delivered bytes wait to be consumed.
                 get.unconsumed = get.unconsumed.saturating_sub(length - (to - from));
                 let piece = match to - from == length {
-                    true => content.into_owned(),
-                    false => content.get(from as usize..to as usize).unwrap_or_default().to_vec(),
+                    true => content,
+                    // A slice would hold the whole block in memory.
+                    false => Bytes::copy_from_slice(&content[from as usize..to as usize]),
                 };
                 if !piece.is_empty() {
                     self.deliver(id, begin + from, piece);
@@ -620,10 +650,10 @@ impl Transfer {
         }
     }
 
-    fn deliver(&mut self, id: GetId, offset: u64, content: Vec<u8>) {
+    fn deliver(&mut self, id: GetId, offset: u64, content: Bytes) {
         if let Some(get) = self.gets.gets.get_mut(&id) {
             get.delivered += content.len() as u64;
-            self.outputs.push_back(Output::Piece { get: id, offset, content });
+            self.outputs.push_piece(id, offset, content);
         }
     }
 }

@@ -108,6 +108,8 @@ pub(super) struct InFlight {
     since: Instant,
     /// The ring version that the request uses.
     version: RingVersion,
+    /// False while the block of a put is read from its source. A slow source is no fault of the node.
+    is_sent: bool,
 }
 
 impl InFlight {
@@ -274,6 +276,11 @@ impl Node {
 
     fn first(requests: &BTreeMap<RequestId, InFlight>) -> Option<Instant> {
         requests.first_key_value().map(|(_, request)| request.since)
+    }
+
+    /// Returns the first put or query that was sent, and the time of that.
+    fn first_put(&self) -> Option<(RequestId, Instant)> {
+        self.puts.iter().find(|(_, it)| it.is_sent).map(|(request, it)| (*request, it.since))
     }
 
     fn idle_deadline(&self) -> Option<Instant> {
@@ -454,7 +461,8 @@ impl Nodes {
         if let NodeRequest::Query(_) = asked {
             state.query_in_flight = Some(request);
         }
-        let in_flight = InFlight { asked, bytes, since: now, version: self.version };
+        let in_flight =
+            InFlight { asked, bytes, since: now, version: self.version, is_sent: false };
         state.large_puts += usize::from(in_flight.is_large_put());
         state.large_gets += usize::from(in_flight.is_large_get());
         state.requests(&in_flight.asked).insert(request, in_flight);
@@ -473,9 +481,6 @@ impl Nodes {
         let Some(state) = self.nodes.get_mut(&node) else {
             return false;
         };
-        let Some(link) = state.link else {
-            return false;
-        };
         let in_flight = match state.puts.get_mut(&request) {
             Some(in_flight) => Some(in_flight),
             None => state.gets.get_mut(&request),
@@ -485,6 +490,10 @@ impl Nodes {
         };
         in_flight.since = now;
         in_flight.version = self.version;
+        in_flight.is_sent = true;
+        let Some(link) = state.link else {
+            return false;
+        };
         proto::record::set_request_id(&mut record, request);
         self.effects.push(NetworkEffect::Send { to: Peer::Link(link), record });
         true
@@ -501,7 +510,7 @@ impl Nodes {
     /// [`Nodes::answered`].
     pub(super) fn time_block(&mut self, now: Instant, node: NodeId, request: RequestId) {
         let Some(state) = self.nodes.get_mut(&node) else { return };
-        if state.puts.keys().next() == Some(&request) {
+        if state.first_put().is_some_and(|(first, _)| first == request) {
             state.last_put_done = now;
         }
         let all = [&state.puts, &state.gets, &state.late_gets];
@@ -526,7 +535,7 @@ impl Nodes {
     }
 
     fn put_deadline(&self, node: &Node) -> Option<Instant> {
-        let since = Node::first(&node.puts)?;
+        let (_, since) = node.first_put()?;
         let busy_count = || self.nodes.values().filter(|it| it.large_puts > 0).count();
         let timeout = paced(PUT_TIMEOUT, self.worker_count, WRITERS_PER_S)
             + PUT_TIMEOUT_PER_MIB.times(node.bytes >> 20);
@@ -698,13 +707,12 @@ impl Nodes {
             let Some(state) = self.nodes.get_mut(&node) else {
                 continue;
             };
-            if let Some(since) = Node::first(&state.puts)
+            if let Some((request, since)) = state.first_put()
                 && put_deadline.is_some_and(|deadline| now >= deadline)
             {
                 if state.last_heard > since {
                     // The node is responsive, so this request was lost.
-                    let lost = state.puts.first_key_value().map(|(request, _)| *request);
-                    let lost = lost.and_then(|request| self.forget(node, request));
+                    let lost = self.forget(node, request);
                     overdue.push((node, lost.into_iter().collect()));
                 } else {
                     overdue.push((node, self.declare_down(now, node)));

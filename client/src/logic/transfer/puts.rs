@@ -15,6 +15,7 @@ use proto::wire::{WireUuid, bytes_of};
 
 use super::ids::{BlockKey, PutId};
 use super::nodes::NodeRequest;
+use super::parcels::Parcels;
 use super::protection_state::Group;
 use super::put_state::{
     ACTIVE_BLOCKS, ActiveBlock, Put, PutReport, PutTerms, ReplicaState, ReplicaTarget, SourceBlock,
@@ -549,18 +550,24 @@ impl Transfer {
         true
     }
 
+    /// Returns the number of nodes that wait for the content that [`Output::ReadSource`] has requested.
+    pub(crate) fn waiting_replicas(&self, put: PutId, index: usize) -> usize {
+        let block = self.puts.active.get(&BlockKey { put, index });
+        block.map_or(0, |block| block.count(|state| matches!(state, ReplicaState::Reading(_))))
+    }
+
     pub(super) fn take_source(
         &mut self,
         now: Instant,
         key: BlockKey,
-        content: Result<&[u8], String>,
+        parcels: Result<Parcels, String>,
     ) {
         let Some(block) = self.puts.active.get_mut(&key) else {
             return;
         };
         let id: BlockId = block.source.block;
-        let content = match content {
-            Ok(content) if content.len() as u64 == block.source.length => content,
+        let mut parcels = match parcels {
+            Ok(parcels) if parcels.length() == block.source.length => parcels,
             Ok(_) => return self.fail_put(key.put, TransferError::SourceChanged { block: id }),
             Err(why) => return self.fail_put(key.put, TransferError::Source { why }),
         };
@@ -578,7 +585,9 @@ impl Transfer {
                 is_short: block.is_short.into(),
                 ..Default::default()
             };
-            self.nodes.send(now, place.node, request, encode(&put, &[content]));
+            // A node that was added during this read has caused another one.
+            let Some(record) = parcels.address(&put) else { return };
+            self.nodes.send(now, place.node, request, record);
             place.state = ReplicaState::Sent(request);
             block.was_sent = true;
         }

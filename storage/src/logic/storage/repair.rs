@@ -103,7 +103,7 @@ impl Storage {
         let stamp = damage.stamp.max(self.collection.round());
         let replica_count = self.wanted_replicas(damage.replica_count);
         let ticket = self.works.begin(Pending::RepairPut { block, rest });
-        let content = content.to_vec();
+        let content = content.to_vec().into();
         effects.push(Effect::Put(Put { ticket, block, kind, stamp, replica_count, content }));
     }
 
@@ -126,7 +126,7 @@ impl Storage {
             Err(PutError::WrongDigest | PutError::TooLarge) => {
                 self.fetch_replacement(now, block, rest, effects);
             }
-            Err(PutError::DiskFull | PutError::Failed) => {
+            Err(PutError::DiskFull | PutError::TooManyBlocks | PutError::Failed) => {
                 self.repair_failed(now, block, FetchError::Unavailable);
             }
         }

@@ -365,6 +365,40 @@ fn writes_and_missing_paths_fail_with_the_right_errors() {
 }
 
 #[test]
+fn scattered_reads_fetch_ranges_and_a_sequential_reader_fetches_each_block_once() {
+    if !has(Need::Fuse) {
+        return;
+    }
+    let cluster = Cluster::start(&[SMALL, &["--machines", "apart"]].concat());
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut content = vec![0; 8 * BLOCK_BYTES + 100_001];
+    random.fill(&mut content);
+    fs::write(cluster.place().join("large"), &content).unwrap();
+    cluster.run(&["put", "large", "large"]).ok();
+    let mounted = Mounted::start(&cluster, "mnt");
+    let file = fs::File::open(mounted.path("names/large")).unwrap();
+    let sent = || storage_counters(&cluster).get_bytes as usize;
+
+    let before = sent();
+    let starts = (0..=8).map(|block| block * BLOCK_BYTES);
+    let borders = [3 * BLOCK_BYTES - 9, BLOCK_BYTES + 65_535, content.len() - 4_096];
+    let anywhere = std::iter::repeat_with(|| random.usize(..content.len() - 4_096)).take(40);
+    let offsets = Vec::from_iter(starts.chain(borders).chain(anywhere));
+    for &offset in &offsets {
+        let mut buffer = [0; 4_096];
+        file.read_exact_at(&mut buffer, offset as u64).unwrap();
+        assert!(buffer == content[offset..offset + 4_096], "at {offset}");
+    }
+    let each = (sent() - before) / offsets.len();
+    assert!((4_096..=128 << 10).contains(&each), "{each} bytes for each read");
+
+    let before = sent();
+    assert!(fs::read(mounted.path("names/large")).unwrap() == content);
+    let whole = sent() - before;
+    assert!(whole < content.len() + (1 << 20), "{whole} bytes");
+}
+
+#[test]
 fn blocks_are_fetched_on_demand_and_cached_across_restarts() {
     if !has(Need::Fuse) {
         return;
@@ -383,9 +417,10 @@ fn blocks_are_fetched_on_demand_and_cached_across_restarts() {
     let path = mounted.path("names/sparse");
     assert_eq!(fs::metadata(&path).unwrap().len(), 10 * gib);
     let read = |offset: u64| {
-        let mut buffer = vec![1; 4_096];
+        // A shorter read would fetch only a range.
+        let mut buffer = vec![1; 512 << 10];
         fs::File::open(&path).unwrap().read_exact_at(&mut buffer, offset).unwrap();
-        buffer
+        buffer[..4_096].to_vec()
     };
     assert!(read(9 * gib) == written);
     let after = storage_counters(&cluster);

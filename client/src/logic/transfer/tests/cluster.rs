@@ -10,7 +10,8 @@ use proto::ids::{
     BlockId, ClusterId, FileId, Incarnation, LogIndex, MachineId, NodeId, RingVersion, StoreId,
 };
 use proto::messages::file::{
-    BlockContent, BlockGet, BlockPlace, BlockPresence, BlockPut, BlockQuery, BlockStored,
+    BlockContent, BlockGet, BlockPlace, BlockPresence, BlockPut, BlockQuery, BlockRange,
+    BlockStored,
 };
 use proto::record::{Envelope, Message, Record, Records, encode};
 use proto::ring::{Member, Ring};
@@ -22,7 +23,7 @@ use crate::logic::files::{BlockSource, FilePlan, FilePlanner};
 use crate::logic::rings::{OlderVersion, RingAnswer};
 use crate::logic::transfer::ids::{GetId, PutId};
 use crate::logic::transfer::put_state::{PutReport, PutTerms};
-use crate::logic::transfer::{Output, Transfer, TransferError};
+use crate::logic::transfer::{Errand, Output, Transfer, TransferError, Unchecked};
 
 /// The one-way latency.
 const LATENCY: Duration = Duration::from_micros(100);
@@ -40,6 +41,8 @@ pub(super) enum Behavior {
     Busy(u32),
     /// Sends wrong bytes.
     Damaged,
+    /// Knows no proofs, like a node before 0.5.0.
+    Old,
 }
 
 #[derive(Debug)]
@@ -67,6 +70,9 @@ enum Delivery {
     Answer(Link, NodeId, Vec<u8>),
     Request(Link, NodeId, Vec<u8>),
     Ring,
+    /// The end of work on another thread.
+    Source(PutId, usize),
+    Check(Unchecked),
 }
 
 /// A transfer, its nodes, and a simulated clock.
@@ -87,6 +93,8 @@ pub(super) struct Cluster {
     pub(super) uses_up: bool,
     pub(super) masters_are_silent: bool,
     pub(super) reads: u32,
+    /// The time that another thread takes to read or check a block; see [`Cluster::use_threads`].
+    work_time: Option<Duration>,
     /// The machine of each node that reports one.
     pub(super) machines: BTreeMap<NodeId, MachineId>,
     /// True if the files of nodes on this machine can be opened, and the number of attempts to open
@@ -141,6 +149,7 @@ impl Cluster {
             uses_up: true,
             masters_are_silent: false,
             reads: 0,
+            work_time: None,
             machines: BTreeMap::new(),
             files: (true, 0),
             link_rate: 0,
@@ -151,6 +160,12 @@ impl Cluster {
             links: BTreeMap::new(),
             wire: VecDeque::new(),
         }
+    }
+
+    /// Makes the reads of sources and the checks of large blocks end only after `time`.
+    pub(super) fn use_threads(&mut self, time: Duration) {
+        self.transfer.give_errands();
+        self.work_time = Some(time);
     }
 
     pub(super) fn ring(&self) -> RingAnswer {
@@ -224,6 +239,18 @@ impl Cluster {
     pub(super) fn get_block(&mut self, block: BlockId) -> GetId {
         let mut effects = Vec::new();
         let get = self.transfer.get_block(self.now, block, BlockKind::Content, None, &mut effects);
+        self.perform(effects);
+        get.unwrap()
+    }
+
+    pub(super) fn get_range(
+        &mut self,
+        block: BlockId,
+        length: usize,
+        range: std::ops::Range<usize>,
+    ) -> GetId {
+        let mut effects = Vec::new();
+        let get = self.transfer.get_block_range(self.now, block, length, range, &mut effects);
         self.perform(effects);
         get.unwrap()
     }
@@ -302,25 +329,44 @@ impl Cluster {
         true
     }
 
+    fn next_output(&mut self) -> Option<Output> {
+        while let Some(errand) = self.transfer.next_errand() {
+            match errand {
+                Errand::Check(bytes) => {
+                    self.send(self.now + self.work_time?, Delivery::Check(bytes))
+                }
+                Errand::Piece { get, offset, content } => {
+                    return Some(Output::Piece { get, offset, content: content.into() });
+                }
+            }
+        }
+        self.transfer.next_output()
+    }
+
+    fn read_source(&mut self, put: PutId, index: usize, effects: &mut Vec<NetworkEffect>) {
+        self.reads += 1;
+        let (plan, content) = &self.sources[&put];
+        let bytes = match plan.source(index).unwrap() {
+            BlockSource::Manifest(bytes) => bytes,
+            BlockSource::File { offset, length } => {
+                &content[offset as usize..(offset + length) as usize]
+            }
+        };
+        self.transfer.source_read(self.now, put, index, Ok(bytes), effects);
+    }
+
     fn take_outputs(&mut self) {
-        while let Some(output) = self.transfer.next_output() {
+        while let Some(output) = self.next_output() {
             let mut effects: Vec<NetworkEffect> = Vec::new();
             match output {
                 Output::FetchRing => {
                     self.ring_fetches += 1;
                     self.send(self.now + LATENCY, Delivery::Ring);
                 }
-                Output::ReadSource { put, index } => {
-                    self.reads += 1;
-                    let (plan, content) = &self.sources[&put];
-                    let bytes = match plan.source(index).unwrap() {
-                        BlockSource::Manifest(bytes) => bytes,
-                        BlockSource::File { offset, length } => {
-                            &content[offset as usize..(offset + length) as usize]
-                        }
-                    };
-                    self.transfer.source_read(self.now, put, index, Ok(bytes), &mut effects);
-                }
+                Output::ReadSource { put, index } => match self.work_time {
+                    Some(time) => self.send(self.now + time, Delivery::Source(put, index)),
+                    None => self.read_source(put, index, &mut effects),
+                },
                 Output::Stored { put, result } => {
                     assert!(self.stored.insert(put, result).is_none(), "{put:?} ended twice");
                 }
@@ -391,6 +437,8 @@ impl Cluster {
 
     fn deliver(&mut self, delivery: Delivery, effects: &mut Vec<NetworkEffect>) {
         match delivery {
+            Delivery::Source(put, index) => self.read_source(put, index, effects),
+            Delivery::Check(bytes) => self.transfer.checked(self.now, bytes.check(), effects),
             Delivery::Ring => {
                 let ring = (!self.masters_are_silent).then(|| self.ring());
                 self.transfer.ring_answered(self.now, ring, effects);
@@ -441,7 +489,7 @@ impl Cluster {
         let node = id(number);
         self.wire.retain(|(_, delivery)| match delivery {
             Delivery::Request(_, at, _) | Delivery::Answer(_, at, _) => *at != node,
-            Delivery::Connected(..) | Delivery::Ring => true,
+            _ => true,
         });
         let links: Vec<Link> =
             self.links.iter().filter(|(_, at)| **at == node).map(|(link, _)| *link).collect();
@@ -488,7 +536,7 @@ impl FakeNode {
                 *left -= 1;
                 return refused(ErrorCode::Busy);
             }
-            Behavior::Well | Behavior::Refuses(_) | Behavior::Damaged => {}
+            Behavior::Well | Behavior::Refuses(_) | Behavior::Damaged | Behavior::Old => {}
         }
         if let Some(holder) = self.holder
             && record.read::<BlockGet>().is_ok_and(|it| it.address_length > 0)
@@ -553,6 +601,23 @@ impl FakeNode {
                     return refused(ErrorCode::NotFound);
                 };
                 let kind = kind.0;
+                let range = get.offset as usize..(get.offset + get.length) as usize;
+                let block_length = content.len() as u64;
+                let block_uuid = get.block_uuid;
+                if get.wants_proof == 1 && self.mood == Behavior::Old {
+                    let head = BlockContent {
+                        envelope,
+                        block_uuid,
+                        block_length,
+                        offset: get.offset,
+                        ..Default::default()
+                    };
+                    return Some(encode(&head, &[&content[range]]));
+                } else if get.wants_proof == 1 {
+                    let head =
+                        BlockRange { envelope, block_uuid, block_length, ..Default::default() };
+                    return Some(encode(&head, &[&proto::proof::prove(&content), &content[range]]));
+                }
                 if get.is_beside == 1 {
                     let place = BlockPlace {
                         envelope,

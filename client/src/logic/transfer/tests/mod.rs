@@ -4,6 +4,8 @@
 //! `cluster.rs` has the fake nodes, and `rings.rs` has the tests of ring changes.
 
 mod cluster;
+mod errands;
+mod ranges;
 mod referrals;
 mod rings;
 
