@@ -9,7 +9,8 @@ use terminal::connect::OrFail;
 use terminal::failure::{Context, Failure};
 
 use super::cluster::{ClusterRunner, RestartPolicy, Shape};
-use super::idle::{TICKS_PER_S, used};
+use super::cpu::TICKS_PER_S;
+use super::idle::used;
 use super::noop::new_job;
 use super::report::{Line, Printer};
 

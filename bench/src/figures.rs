@@ -41,6 +41,9 @@ pub fn run(flags: &Bench) -> Result<(), Failure> {
         let text = format!("--closed, --phases and more than {PROCESS_WORKERS} workers");
         return Err(Failure::usage(format!("{text} are only for `remuda bench workers`")));
     }
+    if flags.peer.is_some() && flags.figure != Figure::Bytes {
+        return Err(Failure::usage("--peer is only for `remuda bench bytes`"));
+    }
     if let Some(master) = &flags.stand_ins_of {
         return workers::stand_ins::serve(master, flags);
     }
@@ -70,6 +73,7 @@ fn take(
         Figure::Pipeline => super::pipeline::run(runner, flags, printer),
         Figure::Speedup => speedup::run(runner, shape.masters, printer),
         Figure::Dependencies => dependencies::run(runner, shape, printer),
+        Figure::Bytes => super::bytes::run(runner, flags, printer),
         Figure::Keys => keys::run(runner, shape, printer),
         Figure::Workers => workers::run(runner, flags, printer),
         Figure::Hot => super::hot::run(runner, flags, printer),
@@ -108,6 +112,9 @@ fn work_of_tasks(figure: Figure) -> Option<&'static str> {
         | Figure::Gateway => "these tasks start no process and have no output",
         Figure::Difficult => "the tasks sleep, or write random bytes",
         Figure::Pipeline => "each task runs zstd or md5sum on one file",
+        Figure::Bytes => {
+            "one task reads a file of 256 MiB with dd, and one moves such a file to its output"
+        }
         Figure::Spawn => "each task runs /bin/true and has no output",
         Figure::Speedup => "each task sleeps for 50 ms, so the workers do not compete for CPUs",
         Figure::Script => "each call sleeps for 50 ms, so the workers do not compete for CPUs",
@@ -163,6 +170,7 @@ fn run_on_new_cluster(
         Figure::Idle => idle::run(&cluster, printer)?,
         Figure::Recover => recover::run(&cluster, flags, printer)?,
         Figure::Pipeline
+        | Figure::Bytes
         | Figure::Speedup
         | Figure::Difficult
         | Figure::Dependencies

@@ -9,7 +9,7 @@ use terminal::quantity::{number, odd_masters};
 /// The available benchmarks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Figure {
-    /// All of them but pipeline, difficult, keys, gateway, workers, hot, python and script, one after the other
+    /// All of them but pipeline, bytes, difficult, keys, gateway, workers, hot, python and script, one after the other
     All,
     /// Time to store, pack, sum, merge and fetch files, compared with xargs; needs zstd and 25 GiB
     Pipeline,
@@ -27,6 +27,8 @@ pub(crate) enum Figure {
     Speedup,
     /// Storing and fetching files, compared with the local file system
     Files,
+    /// CPU seconds for each GiB that a closed cluster stores or reads, in total and by thread; needs FUSE
+    Bytes,
     /// Reading and writing registers
     Registers,
     /// Share of the inputs that tasks read from their own machine
@@ -111,7 +113,10 @@ pub struct Bench {
     #[arg(long, value_name = "N", default_value_t = 16, requires = "tasks")]
     #[arg(value_parser = number(1..=1u64 << 30, "default: 16"))]
     pub(crate) kib: u64,
-    /// Runs of pipeline, noop and spawn; the median is reported
+    /// Another `remuda` program, which bytes measures in turns with this one
+    #[arg(long, value_name = "PROGRAM")]
+    pub(crate) peer: Option<PathBuf>,
+    /// Runs of pipeline, bytes, noop and spawn; the median is reported
     #[arg(long, value_name = "N", default_value_t = 3)]
     #[arg(value_parser = number(1..=u32::MAX, "default: 3"))]
     pub(crate) repeat: u32,

@@ -12,6 +12,7 @@ use terminal::connect::OrFail;
 use terminal::failure::{Context, Failure};
 
 use super::cluster::BenchCluster;
+use super::cpu::{TICKS_PER_S, ticks_of};
 use super::noop::new_job;
 use super::report::{Line, Printer};
 
@@ -20,9 +21,6 @@ const SETTLE: Duration = Duration::from_secs(5);
 
 /// The duration of the measurement.
 const SPAN: Duration = Duration::from_secs(20);
-
-/// The clock ticks per second of CPU times in `/proc`. This is 100 on all Linux systems.
-pub(super) const TICKS_PER_S: f64 = 100.0;
 
 const TIERS: [Role; 4] = [Role::Master, Role::Storage, Role::Balancer, Role::Worker];
 
@@ -72,40 +70,8 @@ pub(super) fn used(cluster: &BenchCluster) -> Result<Vec<(String, u64)>, Failure
     let mut used = Vec::new();
     for tier in TIERS {
         for (name, pid) in dev::running(cluster.folder(), tier)? {
-            used.push((name, ticks_of(pid)?));
+            used.push((name, ticks_of(pid)?.own));
         }
     }
     Ok(used)
-}
-
-/// Returns the CPU time that a process has used so far.
-pub(super) fn cpu_time(pid: u32) -> Result<Duration, Failure> {
-    Ok(Duration((ticks_of(pid)? as f64 * 1e6 / TICKS_PER_S) as u64))
-}
-
-fn ticks_of(pid: u32) -> Result<u64, Failure> {
-    let path = format!("/proc/{pid}/stat");
-    let stat = std::fs::read_to_string(&path).context(|| format!("read {path}"))?;
-    ticks(&stat).ok_or_else(|| Failure::failed(format!("read {path}")))
-}
-
-/// Returns the user plus system time from a `/proc/PID/stat` line. The second field can contain any
-/// characters and ends at the last parenthesis.
-fn ticks(stat: &str) -> Option<u64> {
-    let fields: Vec<&str> = stat.rsplit(')').next()?.split_whitespace().collect();
-    let number = |at: usize| fields.get(at)?.parse::<u64>().ok();
-    Some(number(11)? + number(12)?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cpu_time_is_parsed_after_the_process_name() {
-        let stat = "77 (a) b) S 1 77 77 0 -1 4194560 1 0 0 0 31 11 5 7 20 0 1 0 99 8 9";
-        assert_eq!(ticks(stat), Some(42));
-        assert!(ticks(&std::fs::read_to_string("/proc/self/stat").unwrap()).is_some());
-        assert_eq!(ticks("77 (a) S 1"), None);
-    }
 }

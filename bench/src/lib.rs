@@ -7,7 +7,9 @@
 
 mod accounting;
 mod backup;
+mod bytes;
 mod cluster;
+mod cpu;
 mod dependencies;
 mod difficult;
 mod disk;

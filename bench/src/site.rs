@@ -1,7 +1,7 @@
 //! Starts a cluster of separate `remuda serve` processes on TCP, open or closed.
 
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use client::Client;
@@ -25,20 +25,33 @@ pub(super) const MASTER_KEY: &str = "master-0/key.toml";
 pub(super) struct Site {
     pub(super) cluster: BenchCluster,
     pub(super) is_closed: bool,
-    /// True if further workers each claim a machine of their own. Their tasks run as this user.
+    /// True if further nodes each claim a machine of their own. Their tasks run as this user.
     pub(super) has_machines_apart: bool,
+    /// The program that the nodes run.
+    program: PathBuf,
     /// The name and the process ID of each node.
     nodes: Vec<(String, u32)>,
     pub(super) first_master: String,
 }
 
+/// How a [`Site`] starts; see its fields.
+pub(super) struct SitePlan {
+    pub(super) program: PathBuf,
+    pub(super) is_closed: bool,
+    pub(super) has_machines_apart: bool,
+}
+
 /// Returns a command for a node with its data in `folder`.
 pub(super) fn node_command(folder: &Path, name: &str) -> Result<Command, Failure> {
-    let mut command = this_program()?;
+    Ok(command_of(this_program()?.get_program().as_ref(), folder, name))
+}
+
+fn command_of(program: &Path, folder: &Path, name: &str) -> Command {
+    let mut command = Command::new(program);
     command.current_dir(folder).env("REMUDA_NODE_DATA", name);
     command.env("REMUDA_LOG", std::env::var_os("REMUDA_LOG").unwrap_or_else(|| "error".into()));
     command.stdin(Stdio::null()).process_group(0);
-    Ok(command)
+    command
 }
 
 pub(super) fn output_of(command: &mut Command) -> Result<String, Failure> {
@@ -66,9 +79,19 @@ impl Site {
         shape: Shape,
         is_closed: bool,
     ) -> Result<Site, Failure> {
+        let program = this_program()?.get_program().into();
+        Site::start_with(runner, shape, SitePlan { program, is_closed, has_machines_apart: false })
+    }
+
+    pub(super) fn start_with(
+        runner: &ClusterRunner,
+        shape: Shape,
+        plan: SitePlan,
+    ) -> Result<Site, Failure> {
+        let SitePlan { program, is_closed, has_machines_apart } = plan;
         let first_master = free_address()?;
         let cluster = runner.start_empty(|folder| {
-            let mut init = node_command(folder, "master-0")?;
+            let mut init = command_of(&program, folder, "master-0");
             init.args(["cluster", "init"]).args(is_closed.then_some("--closed"));
             output_of(init.env("REMUDA_NODE_LISTEN", &first_master))?;
             let key = is_closed.then(|| format!("key:{}", folder.join(MASTER_KEY).display()));
@@ -79,8 +102,14 @@ impl Site {
             )
             .or_fail()
         })?;
-        let mut site =
-            Site { cluster, is_closed, has_machines_apart: false, first_master, nodes: Vec::new() };
+        let mut site = Site {
+            cluster,
+            is_closed,
+            has_machines_apart,
+            program,
+            first_master,
+            nodes: Vec::new(),
+        };
         let tiers =
             [(Role::Master, shape.masters), (Role::Balancer, 2), (Role::Storage, STORAGE_NODES)];
         for (tier, count) in tiers {
@@ -94,7 +123,7 @@ impl Site {
         let folder = self.cluster.folder();
         let is_first = (tier, number) == (Role::Master, 0);
         let name = format!("{tier}-{number}");
-        let mut command = node_command(folder, &name)?;
+        let mut command = command_of(&self.program, folder, &name);
         command.args(["serve", tier.name(), "--parent", &std::process::id().to_string()]);
         // Only a master needs a fixed port. A connection may take a port that was just free.
         let listen = match tier {
@@ -120,16 +149,28 @@ impl Site {
         Ok(())
     }
 
+    /// Returns a command of an admin of this cluster, if that is closed.
+    pub(super) fn client_command(&self) -> Command {
+        let mut command = command_of(&self.program, self.cluster.folder(), "");
+        command.env("REMUDA_CLUSTER", MASTER_KEY);
+        command
+    }
+
     /// Returns a new invitation for nodes of a tier, if the cluster is closed.
     pub(super) fn invitation(&self, tier: Role) -> Result<Option<String>, Failure> {
-        let mut command = node_command(self.cluster.folder(), "")?;
-        command.args(["invite", tier.name(), "--cluster", MASTER_KEY]);
+        let mut command = self.client_command();
+        command.args(["invite", tier.name()]);
         let line = self.is_closed.then(|| output_of(&mut command)).transpose()?;
         Ok(line.map(|it| it.split('\'').nth(1).unwrap_or_default().to_owned()))
     }
 
     pub(super) fn pids(&self) -> impl Iterator<Item = u32> {
         self.nodes.iter().map(|(_, pid)| *pid)
+    }
+
+    pub(super) fn pids_of(&self, tier: Role) -> impl Iterator<Item = u32> {
+        let is_of_tier = move |(name, _): &&(String, u32)| name.starts_with(tier.name());
+        self.nodes.iter().filter(is_of_tier).map(|(_, pid)| *pid)
     }
 
     pub(super) fn pid_of(&self, node: NodeId) -> Result<u32, Failure> {

@@ -246,6 +246,8 @@ fn tiers_speak_zeromq_and_nothing_else() {
         .filter(|file| !file.path.starts_with("tests/"))
         // It resolves host names, and tries ports for `remuda doctor`.
         .filter(|file| file.path != "node/src/network/resolver.rs")
+        // Plain TCP is its baseline.
+        .filter(|file| file.path != "bench/src/bytes.rs")
         .filter(|file| !["gateway/src/server.rs", "bench/src/gateway.rs"].contains(&&*file.path))
         .flat_map(|file| file.uses_of(&["std::net", "tokio::net"]))
         .collect();
