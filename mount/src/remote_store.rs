@@ -131,10 +131,15 @@ impl RemoteStore for Cluster {
         range: Range<usize>,
     ) -> Option<Result<Bytes, RemoteError>> {
         // A block that lies within a job's results is not stored under its own UUID.
-        self.results.with(block).is_empty().then(|| {
-            let fetched = self.client.begin_block_range(block, length, range).wait();
-            Ok(fetched.map_err(ClientError::from)??)
-        })
+        if !self.results.with(block).is_empty() {
+            return None;
+        }
+        match self.client.begin_block_range(block, length, range).wait() {
+            // The block has another length, which is reported when it is read whole.
+            Ok(Err(ClientError::Transfer(TransferError::NotAFile { .. }))) => None,
+            Ok(fetched) => Some(fetched.map_err(RemoteError::from)),
+            Err(closed) => Some(Err(ClientError::from(closed).into())),
+        }
     }
 
     fn is_at_hand(&self, name: BlockName, length: usize) -> bool {

@@ -1,6 +1,8 @@
 //! Spreads work on bytes over the cores of this machine.
 
+use std::panic::resume_unwind;
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The most threads for one kind of work on bytes. Together they digest more than any network carries.
 const MOST_THREADS: usize = 16;
@@ -22,22 +24,27 @@ pub fn map<T: Sync, R: Send>(
     items: &[T],
     work: impl Fn(&T) -> R + Sync,
 ) -> Vec<R> {
-    let perform = &|part: &[T]| Vec::from_iter(part.iter().map(&work));
     if threads <= 1 || items.len() <= 1 {
-        return perform(items);
+        return items.iter().map(work).collect();
     }
-    std::thread::scope(|scope| {
-        let started = Vec::from_iter(items.chunks(items.len().div_ceil(threads)).map(|part| {
-            let thread = std::thread::Builder::new().name(name.to_owned());
-            thread.spawn_scoped(scope, move || perform(part)).map_err(|_| part)
-        }));
-        let ended = started.into_iter().map(|part| match part {
-            Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-            // No thread could be spawned.
-            Err(part) => perform(part),
-        });
-        ended.flatten().collect()
-    })
+    // The threads take neighbouring items, so that a disk need not seek far between them.
+    let next = AtomicUsize::new(0);
+    let perform = || {
+        let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        Vec::from_iter(numbers.map_while(|at| Some((at, work(items.get(at)?)))))
+    };
+    let mut results = std::thread::scope(|scope| {
+        let start =
+            |_| std::thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, perform).ok();
+        let started = Vec::from_iter((0..threads.min(items.len())).filter_map(start));
+        let ended =
+            started.into_iter().map(|thread| thread.join().unwrap_or_else(|it| resume_unwind(it)));
+        Vec::from_iter(ended.flatten())
+    });
+    // Items are left only if no thread could be spawned.
+    results.extend(perform());
+    results.sort_unstable_by_key(|(at, _)| *at);
+    results.into_iter().map(|(_, result)| result).collect()
 }
 
 #[cfg(test)]

@@ -292,13 +292,15 @@ pub fn append_at(
     Ok(())
 }
 
-/// Writes bytes to a new file, leaving holes for long runs of zeros. The caller must set the file's
-/// length.
-pub fn write_sparse(file: &std::fs::File, bytes: &[u8], offset: u64) -> io::Result<()> {
+/// Passes the bytes of a new file to `write_at`, leaving holes for long runs of zeros. The caller must set
+/// the file's length.
+pub fn write_sparse(
+    bytes: &[u8],
+    offset: u64,
+    write_at: impl Fn(&[u8], u64) -> io::Result<()>,
+) -> io::Result<()> {
     static HOLE: [u8; 64 << 10] = [0; 64 << 10];
-    let write = |range: Range<usize>| {
-        crate::direct::write_all_at(file, &bytes[range.clone()], offset + range.start as u64)
-    };
+    let write = |range: Range<usize>| write_at(&bytes[range.clone()], offset + range.start as u64);
     let mut from = 0;
     for (number, _) in bytes.chunks(HOLE.len()).enumerate().filter(|(_, it)| **it == HOLE) {
         write(from..number * HOLE.len())?;

@@ -109,8 +109,10 @@ impl Client {
         let mut pieces = self.stream(file, 0..u64::MAX);
         let mut done = 0;
         while let Some((offset, content)) = pieces.next_shared()? {
-            node::files::write_sparse(target, &content, offset)
-                .map_err(|source| ClientError::file("write", path, source))?;
+            node::files::write_sparse(&content, offset, |bytes, at| {
+                node::direct::write_all_at(target, bytes, at)
+            })
+            .map_err(|source| ClientError::file("write", path, source))?;
             done += content.len() as u64;
             progress(FileProgress { done, whole: pieces.length().unwrap_or(done) });
         }

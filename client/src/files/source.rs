@@ -81,7 +81,7 @@ pub(crate) fn plan_file(path: &Path) -> Result<FilePlan, ClientError> {
         }
     }
     // The file may be shorter or longer than it says, as those of /sys and /proc are.
-    let mut buffer = vec![0; (length - at).clamp(1, DIGESTED_BYTES as u64) as usize];
+    let mut buffer = vec![0; length.clamp(1, DIGESTED_BYTES as u64) as usize];
     loop {
         let count = file.read_at(&mut buffer, at).map_err(failed("read"))?;
         if count == 0 {

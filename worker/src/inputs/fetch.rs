@@ -5,7 +5,7 @@
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -271,7 +271,9 @@ impl Fetch<'_> {
                 reserved = length;
                 (self.reserve)(length)?;
             }
-            let written = node::files::write_sparse(&target, &piece.content, piece.offset);
+            // A task is about to read the file, so it belongs in the page cache.
+            let write_at = |bytes: &[u8], at| target.write_all_at(bytes, at);
+            let written = node::files::write_sparse(&piece.content, piece.offset, write_at);
             written.map_err(|error| self.trouble(&error))?;
             found += piece.content.len() as u64;
         }

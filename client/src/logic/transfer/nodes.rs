@@ -510,7 +510,12 @@ impl Nodes {
     /// [`Nodes::answered`].
     pub(super) fn time_block(&mut self, now: Instant, node: NodeId, request: RequestId) {
         let Some(state) = self.nodes.get_mut(&node) else { return };
-        if state.first_put().is_some_and(|(first, _)| first == request) {
+        // Blocks are read side by side, so one with a later number may have been sent before the first.
+        let sent = state.puts.get(&request).map(|it| it.since);
+        if sent
+            .zip(state.first_put())
+            .is_some_and(|(sent, (first, since))| first == request || sent < since)
+        {
             state.last_put_done = now;
         }
         let all = [&state.puts, &state.gets, &state.late_gets];
