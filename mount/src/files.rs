@@ -306,33 +306,9 @@ impl Files {
     }
 
     /// Reads `range`, clamped to the file's `length`, and passes it to `then`, at once if it is
-    /// cached. Data within one block is not copied.
+    /// cached. Data within one block is not copied. A scattered read fetches no whole block.
     pub(crate) fn read(
         self: &Arc<Files>,
-        file: FileId,
-        length: u64,
-        range: Range<u64>,
-        then: impl FnOnce(Result<Bytes, Refusal>) + Send + 'static,
-    ) {
-        self.read_as(Pattern::Sequential, file, length, range, then);
-    }
-
-    /// Like [`Files::read`], for a program's own read. If that is scattered, no whole block is fetched.
-    pub(crate) fn read_for_program(
-        self: &Arc<Files>,
-        file: FileId,
-        length: u64,
-        range: Range<u64>,
-        then: impl FnOnce(Result<Bytes, Refusal>) + Send + 'static,
-    ) {
-        let is_scattered = lock(&self.scatter).read(file, length, &range);
-        let pattern = if is_scattered { Pattern::Scattered } else { Pattern::Sequential };
-        self.read_as(pattern, file, length, range, then);
-    }
-
-    fn read_as(
-        self: &Arc<Files>,
-        pattern: Pattern,
         file: FileId,
         length: u64,
         range: Range<u64>,
@@ -342,6 +318,8 @@ impl Files {
         if range.is_empty() {
             return then(Ok(Bytes::new()));
         }
+        let is_scattered = lock(&self.scatter).read(file, length, &range);
+        let pattern = if is_scattered { Pattern::Scattered } else { Pattern::Sequential };
         if let Some(pieces) = self.known_pieces(file, length, &range) {
             self.read_pieces(pattern, pieces, Bytes::new(), Box::new(then));
             return self.read_ahead(pattern, file, length, &range);

@@ -40,8 +40,7 @@ impl View {
                     let range = offset..offset.saturating_add(u64::from(size));
                     let reader = Arc::clone(&view);
                     let files = Arc::clone(&view.files);
-                    let read =
-                        move |then| files.read_for_program(file, length, range.clone(), then);
+                    let read = move |then| files.read(file, length, range.clone(), then);
                     requester.patiently(read, move |bytes| {
                         reader.count(requester, part, &bytes);
                         then(bytes);

@@ -366,17 +366,26 @@ fn writes_and_missing_paths_fail_with_the_right_errors() {
 
 #[test]
 fn scattered_reads_fetch_ranges_and_a_sequential_reader_fetches_each_block_once() {
-    if !has(Need::Fuse) {
-        return;
+    if has(Need::Fuse) {
+        read_scattered_and_whole("plain");
     }
+    if is_possible() {
+        read_scattered_and_whole("erofs");
+    }
+}
+
+fn read_scattered_and_whole(way: &str) {
     let cluster = Cluster::start(&[SMALL, &["--machines", "apart"]].concat());
     let mut random = fastrand::Rng::with_seed(1);
     let mut content = vec![0; 8 * BLOCK_BYTES + 100_001];
     random.fill(&mut content);
-    fs::write(cluster.place().join("large"), &content).unwrap();
-    cluster.run(&["put", "large", "large"]).ok();
-    let mounted = Mounted::start(&cluster, "mnt");
-    let file = fs::File::open(mounted.path("names/large")).unwrap();
+    let [folder, at] = ["data", "mnt"].map(|name| cluster.place().join(name));
+    [&folder, &at].into_iter().try_for_each(fs::create_dir).expect("make folders");
+    fs::write(folder.join("large"), &content).expect("write a file");
+    cluster.run(&["put", "data", "data"]).ok();
+    let mounted = Mounted::by(&cluster, &at, way);
+    let path = mounted.path("trees/names/data/large");
+    let file = fs::File::open(&path).expect("open the stored file");
     let sent = || storage_counters(&cluster).get_bytes as usize;
 
     let before = sent();
@@ -386,16 +395,16 @@ fn scattered_reads_fetch_ranges_and_a_sequential_reader_fetches_each_block_once(
     let offsets = Vec::from_iter(starts.chain(borders).chain(anywhere));
     for &offset in &offsets {
         let mut buffer = [0; 4_096];
-        file.read_exact_at(&mut buffer, offset as u64).unwrap();
+        file.read_exact_at(&mut buffer, offset as u64).expect("read a page");
         assert!(buffer == content[offset..offset + 4_096], "at {offset}");
     }
     let each = (sent() - before) / offsets.len();
-    assert!((4_096..=128 << 10).contains(&each), "{each} bytes for each read");
+    assert!((4_096..=128 << 10).contains(&each), "{way}: {each} bytes for each read");
 
     let before = sent();
-    assert!(fs::read(mounted.path("names/large")).unwrap() == content);
+    assert!(fs::read(&path).expect("read the file") == content);
     let whole = sent() - before;
-    assert!(whole < content.len() + (1 << 20), "{whole} bytes");
+    assert!(whole < content.len() + (1 << 20), "{way}: {whole} bytes");
 }
 
 #[test]
