@@ -28,7 +28,10 @@ const WARM_UP_BYTES: u64 = 64 << 20;
 const SINGLE_THREADS: [&str; 3] = ["main", "remuda-client", "disk"];
 
 const READ: &str =
-    r#"dd if="$REMUDA_INPUTS/f" of=/dev/null bs=1M && stat -L -f -c %T "$REMUDA_INPUTS/f""#;
+    r#"dd if="$REMUDA_INPUTS/f" of=/dev/null bs=1M && stat -L -f -c %t "$REMUDA_INPUTS/f""#;
+
+/// The types of FUSE and EROFS, one of which [`READ`] must print. A copy of the input would cost other threads.
+const MOUNTS: [&str; 2] = ["65735546", "e0f5e1e2"];
 
 /// Reads 4 KiB in each of 16 blocks.
 const READ_SCATTERED: &str = r#"for n in $(seq 16); do
@@ -129,6 +132,8 @@ fn round(site: &Site, length: u64, random: &mut fastrand::Rng) -> Result<Round, 
     let measure = |words: &[&str]| cpu::measure(site.client_command().args(words), &servers);
     let submit = ["submit", "--wait", "--input", "f=name:f", "--", "sh", "-c"];
     let [source, got] = ["source", "got"].map(|name| folder.join(name));
+    let remove =
+        |path: &Path| std::fs::remove_file(path).context(|| format!("remove {}", path.display()));
     native::make(&source, length, random)?;
     let plain = |file_count| {
         let before = cpu::cpu_time(std::process::id())?;
@@ -142,15 +147,18 @@ fn round(site: &Site, length: u64, random: &mut fastrand::Rng) -> Result<Round, 
     let put = measure(&["put", "source", "f"])?;
     let get = measure(&["get", "name:f", "got"])?;
     native::compare(&source, &got)?;
-    std::fs::remove_file(&got).context(|| format!("remove {}", got.display()))?;
+    remove(&got)?;
+    remove(&source)?;
     let first_read = measure(&[&submit[..], &[READ]].concat())?;
     let job = first_read.output.trim();
-    if !output_of(site.client_command().args(["logs", job, "--stdout"]))?.starts_with("fuse") {
+    let file_system = output_of(site.client_command().args(["logs", job, "--stdout"]))?;
+    if !MOUNTS.contains(&file_system.trim()) {
         return Err(Failure::failed("the worker cannot mount its inputs here"));
     }
 
     native::make(&source, WARM_UP_BYTES, random)?;
     measure(&["put", "source", "f"])?;
+    remove(&source)?;
     let sent_before = sent_bytes(site.cluster.client())?;
     measure(&[&submit[..], &[READ_SCATTERED]].concat())?;
     let sent = sent_bytes(site.cluster.client())? - sent_before;
