@@ -197,6 +197,28 @@ def test_a_link_counts_by_its_target(again, tmp_path):
         assert again(lambda _: link.resolve().name, [0]) == wanted
 
 
+def test_a_file_that_comes_while_a_call_looks_for_it_counts_as_present(again, tmp_path):
+    signal = str(tmp_path / "go")
+
+    class Late:
+        """The observer asks for the path first, and the file comes when `os.stat` asks."""
+
+        count = 0
+
+        def __fspath__(self):
+            self.count += 1
+            if self.count == 2:
+                # Python shows no event for this.
+                os.mkfifo(signal)
+            return signal
+
+    def look(_):
+        return os.path.exists(Late())
+
+    assert again(look, [0]) == [True]
+    assert again(look, [0]) == []
+
+
 def test_a_program_may_read_beside_its_entry(client, again, tmp_path):
     def run(files):
         for name, text in files.items():

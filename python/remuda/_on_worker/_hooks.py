@@ -41,8 +41,14 @@ _read_link = os.readlink
 
 _PACKAGE = os.path.dirname(os.path.dirname(__file__)) + os.sep
 
+# It gets the frame of the caller, and the arguments of the event.
+Handler = Callable[..., None]
+
 
 class Listener(Protocol):
+    # True if the path of the last `on_path` did not exist.
+    was_absent: bool
+
     def on_path(self, kind: str, path: str, caller: types.FrameType) -> None: ...
     def share(self, read: Read) -> None: ...
 
@@ -92,7 +98,7 @@ class Hooks:
         self._listener = listener
         # The threads that are inside the listener, whose own reads do not count.
         self.busy: set[int] = set()
-        handlers: dict[str, Callable[..., None]] = {
+        handlers: dict[str, Handler] = {
             "open": self._on_open,
             "os.listdir": self._on_listing,
             "os.scandir": self._on_scan,
@@ -111,7 +117,7 @@ class Hooks:
         sys.addaudithook(audit)
         # Python has no events for these.
         for name in ("stat", "lstat", "access", "readlink"):
-            self._wrap(name, functools.partial(self._on_status, name))
+            self._wrap(name, functools.partial(self._on_status, name), self._on_found)
         # Its event lacks `dir_fd`.
         self._wrap("open", self._on_descriptor)
         # Only an import that the other finders have failed comes here.
@@ -121,7 +127,7 @@ class Hooks:
         variables.__getitem__ = self._wrapped(variables.__getitem__, self._on_variable)
         variables.__iter__ = self._wrapped(variables.__iter__, self._on_all_variables)
 
-    def _report(self, handler: Callable[..., None], arguments: tuple[Any, ...]) -> None:
+    def _report(self, handler: Handler, arguments: tuple[Any, ...]) -> None:
         thread = threading.get_ident()
         if thread in self.busy:
             return
@@ -138,19 +144,25 @@ class Hooks:
         finally:
             self.busy.discard(thread)
 
-    def _wrapped(self, original: Callable[..., Any], handler: Callable[..., None]) -> Any:
+    def _wrapped(
+        self, original: Callable[..., Any], handler: Handler, on_success: Handler | None = None
+    ) -> Any:
         @functools.wraps(original)
         def wrapper(*arguments: Any, **keywords: Any) -> Any:
-            self._report(handler, _positional(arguments, keywords) if keywords else arguments)
-            return original(*arguments, **keywords)
+            reported = _positional(arguments, keywords) if keywords else arguments
+            self._report(handler, reported)
+            result = original(*arguments, **keywords)
+            if on_success and result:
+                self._report(on_success, (handler, *reported))
+            return result
 
         return wrapper
 
-    def _wrap(self, name: str, handler: Callable[..., None]) -> None:
+    def _wrap(self, name: str, handler: Handler, on_success: Handler | None = None) -> None:
         import pathlib
 
         original = getattr(os, name)
-        wrapper = self._wrapped(original, handler)
+        wrapper = self._wrapped(original, handler, on_success)
         wrapper.__module__ = "os"
         setattr(os, name, wrapper)
         for able in (
@@ -180,6 +192,11 @@ class Hooks:
             asker = asker.f_back
         has_times = function in _GIVE_TIMES and is_users(asker)
         self._on_path(_reads.TIMES if has_times else _reads.STATUS, caller, *arguments)
+
+    def _on_found(self, caller: types.FrameType, handler: Handler, *arguments: object) -> None:
+        # The file has come after the listener's look, and the call has seen it.
+        if self._listener.was_absent:
+            handler(caller, *arguments)
 
     def _on_scan(self, caller: types.FrameType, path: Any) -> None:
         # An entry gives its file's status without an event. `glob` and `os.walk` take only the names.

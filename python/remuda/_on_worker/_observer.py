@@ -58,6 +58,7 @@ class Observer:
         self._current: dict[tuple[str, str], Read] = {}
         self._loaded: set[tuple[str, str]] = set()
         self._kept: KeptState | None = None
+        self.was_absent = False
         header = _task.header
         local = _task.code_folders[1 : len(header["code"]) - header["package_trees"]]
         for folder in _task.code_folders:
@@ -93,6 +94,7 @@ class Observer:
             self._unlinked.append(read)
 
     def on_path(self, kind: str, path: str, caller: types.FrameType) -> None:
+        self.was_absent = False
         name = self._name_of(path)
         if not name and kind not in _WRITES:
             self._on_installed(kind, path, caller)
@@ -110,6 +112,7 @@ class Observer:
         elif name != path or kind in _WRITES:
             self.add(Read(kind, name), caller)
         elif (state := self._states.of(kind, path)) is not None:
+            self.was_absent = state == _reads.ABSENT
             self.add(Read(kind, name, state), caller)
 
     def _on_installed(self, kind: str, path: str, caller: types.FrameType) -> None:
