@@ -1,8 +1,7 @@
 //! A file that says how far the register log was synced. The log alone cannot tell damage in its last
 //! write from a crash, nor its own loss from a first start.
 //!
-//! It is written before a change is acknowledged, so it outlasts a killed process. It is not synced,
-//! because an old or torn marker only proves less.
+//! It is synced after the log, and before a change is acknowledged. A torn marker only proves less.
 
 use std::io;
 
@@ -35,7 +34,8 @@ impl Position {
         if Position::read(marker) == Some(self) {
             return Ok(());
         }
-        marker.write_all_at(&self.encode(), 0)
+        marker.write_all_at(&self.encode(), 0)?;
+        marker.sync_data()
     }
 
     fn encode(self) -> Vec<u8> {

@@ -306,7 +306,12 @@ impl Store {
             self.rewrite = Some(Rewrite::begin(&*self.files, &self.folder, self.log.number + 1)?);
             while self.tidy() {}
         }
-        self.marker = Some(self.files.open(&self.folder.with_file_name(MARKER), Open::Either)?);
+        let marker = self.files.open(&self.folder.with_file_name(MARKER), Open::Either)?;
+        if Position::read(&*marker).is_none() {
+            // The file may be new.
+            self.files.sync_dir(&self.folder.with_file_name(""))?;
+        }
+        self.marker = Some(marker);
         self.mark_synced()
     }
 

@@ -352,16 +352,19 @@ fn damage_in_the_last_write_is_found_after_a_stop() {
 }
 
 #[test]
-fn damage_in_the_last_write_is_found_after_a_kill() {
-    let files = new_files();
-    let (wake, woken) = std::sync::mpsc::channel();
-    let wake = move || wake.send(()).unwrap_or_default();
-    let thread = RegisterThread::start(open(&files).0, wake).unwrap();
-    thread.change(Job { ticket: Ticket(0), change: keep(0, 1) });
-    woken.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
-    // The thread has had no chance to stop.
-    files.flip_bit(&log_path(&files), 33, 3);
-    assert!(open(&files).1.is_damaged);
+fn damage_in_the_last_write_is_found_after_a_power_loss() {
+    for seed in 0..20 {
+        let files = new_files();
+        let (wake, woken) = std::sync::mpsc::channel();
+        let wake = move || wake.send(()).unwrap_or_default();
+        let thread = RegisterThread::start(open(&files).0, wake).unwrap();
+        thread.change(Job { ticket: Ticket(0), change: keep(0, 1) });
+        woken.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
+        // The thread has had no chance to stop.
+        files.lose_power_out_of_order(&mut Rng::with_seed(seed));
+        files.flip_bit(&log_path(&files), 33, 3);
+        assert!(open(&files).1.is_damaged, "seed {seed}");
+    }
 }
 
 #[test]
