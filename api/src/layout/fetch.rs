@@ -430,6 +430,7 @@ impl Fetch<'_> {
                 }
                 self.client.get_output(&output, &path, &mut |_| {})?;
                 records[layout].set(&path, content_id(&output)?);
+                records[layout].set_mode(&path, output.mode);
                 so_far.files += 1;
                 so_far.bytes += output_length(&output);
                 progress(Transferred::of_folder(so_far));
@@ -480,7 +481,11 @@ fn standing(
     }
     // A protected file does not become this job's merely by being equal.
     if is_fetched && (overwrites || conflict.is_none()) {
+        if record.had_other_mode(path, output.mode) {
+            return Ok(Standing::Older);
+        }
         record.set(path, content);
+        record.set_mode(path, output.mode);
     }
     Ok(Standing::Equal)
 }

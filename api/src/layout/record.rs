@@ -45,6 +45,8 @@ struct Contents {
 #[derive(Default, Serialize, Deserialize)]
 struct Sources {
     job_by_path: BTreeMap<Vec<u8>, u128>,
+    /// The mode of the output that each path was last. The user may have changed the file's since.
+    mode_by_path: BTreeMap<Vec<u8>, u16>,
     jobs: BTreeMap<u128, Provenance>,
     /// The job of the planned content.
     current: Option<u128>,
@@ -162,6 +164,15 @@ impl Record {
         }
     }
 
+    /// Returns true if a path was fetched from an output with another mode.
+    pub(super) fn had_other_mode(&self, path: &Path, mode: u16) -> bool {
+        self.sources.mode_by_path.get(&self.key(path)).is_some_and(|fetched| *fetched != mode)
+    }
+
+    pub(super) fn set_mode(&mut self, path: &Path, mode: u16) {
+        self.sources.mode_by_path.insert(self.key(path), mode);
+    }
+
     /// Returns the files that still exist although they are not wanted, and forgets those that are gone.
     pub(super) fn leftovers(&mut self, is_wanted: impl Fn(&Path) -> bool) -> Vec<String> {
         let mut left = Vec::new();
@@ -173,6 +184,7 @@ impl Record {
             is_wanted || path.exists()
         });
         self.sources.job_by_path.retain(|path, _| self.contents.files.contains_key(path));
+        self.sources.mode_by_path.retain(|path, _| self.contents.files.contains_key(path));
         let used =
             BTreeSet::from_iter(self.sources.job_by_path.values().chain(&self.sources.current));
         self.sources.jobs.retain(|job, _| used.contains(job));

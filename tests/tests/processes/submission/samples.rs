@@ -99,6 +99,16 @@ fn a_failed_or_slow_sample_holds_back_only_itself() {
 }
 
 #[test]
+fn a_fetch_follows_the_mode_of_an_output_and_keeps_that_of_the_user() {
+    Cluster::small().prints(
+        r#"umask 022
+        build() { submit --name j --output tool --get tool=out/tool -- sh -c "echo x >tool; chmod $1 tool"; stat -c %a out/tool; }
+        build 644; build 755; chmod 700 out/tool; build 755; build 755; build 644"#,
+        "644\n755\n700\n700\n644\n",
+    );
+}
+
+#[test]
 fn outputs_are_laid_out_by_sample_and_only_new_ones_are_fetched() {
     let cluster = Cluster::small();
     let job = |values: &str, word: &str| {
