@@ -1,6 +1,6 @@
 //! A node's ZeroMQ sockets: one bound ROUTER, a DEALER per link, and one poll for all.
 //!
-//! This module sets socket options, moves frames between the sockets and [`Sessions`], and waits
+//! This module moves frames between the sockets and [`Sessions`], and waits
 //! without spinning. See [`Sessions`] for decoding, validation and queueing. One thread owns the
 //! [`Network`]; other threads use its [`Waker`].
 
@@ -10,15 +10,13 @@ pub mod group;
 mod handshakes;
 mod probe;
 mod resolver;
+mod sockets;
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::FileTypeExt;
-use std::os::unix::net::UnixStream;
 
-use proto::access::{Permit, PublicKey, key_of, with_key, without_key};
-use proto::ids::{ClusterId, Generation, LogIndex, NodeId};
-use proto::limits;
-use proto::status::{ErrorCode, Role};
+use proto::access::{Permit, key_of, with_key, without_key};
+use proto::ids::{ClusterId, Generation, LogIndex};
+use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec};
 
@@ -27,6 +25,8 @@ use self::handshakes::{Gate, Handshake, Watched, key_of_frame};
 use self::probe::Probe;
 use self::resolver::Resolver;
 pub use self::resolver::{connect_once, listen_once, resolve};
+pub(crate) use self::sockets::bind;
+pub use self::sockets::curve_threads;
 use crate::clock::Clock;
 use crate::exposure;
 use crate::exposure::{Exposed, Exposure};
@@ -35,18 +35,11 @@ use crate::logic::access::AccessList;
 use crate::logic::counters::Counters;
 use crate::logic::network::{
     Dismissal, Greeting, Identity, Introduction, Link, NetworkEffect, NetworkEvent, NetworkLimits,
-    Peer, RoutingId,
+    Peer,
 };
 use crate::logic::sessions::{Route, Sessions, SocketChange, Source};
 use crate::polled::Polled;
 use crate::waker::Waker;
-
-/// The number of frames that libzmq buffers per peer and direction.
-///
-/// It is low because libzmq counts frames, not bytes. The sessions' queues are bounded in bytes,
-/// and records pack there while the socket is full. 64 packed frames are 4 MiB, more than loopback
-/// or a network has in flight. The value is an estimate; `examples/message_rate.rs` shows its cost.
-const HIGH_WATER_MARK: i32 = 64;
 
 /// The limits on frames and bytes read from one socket before moving to the next.
 const READ_FRAMES: u32 = 64;
@@ -66,21 +59,6 @@ const LONGEST_RETRY: Duration = Duration::from_millis(50);
 /// The time that a closed socket gets to send its remaining frames.
 const LINGER_MS: i32 = 1_000;
 
-const RECONNECT_MS: i32 = 100;
-
-/// The longest reconnect interval, shorter than the time allowed for noticing a failover.
-const RECONNECT_LONGEST_MS: i32 = 1_000;
-
-const HANDSHAKE_MS: i32 = 5_000;
-
-/// The keepalive interval. It only detects half-open connections; heartbeats show that a node
-/// works.
-const KEEPALIVE_S: i32 = 5;
-
-/// The idle time before the first probe of a listener or a worker. There are tens of thousands of
-/// such connections, and their requests have timeouts.
-const RARE_KEEPALIVE_S: i32 = 60;
-
 /// The time after which a link that neither accepts nor delivers frames gets a new socket. After a
 /// protocol error, libzmq silently stops reconnecting a socket.
 const STALLED: Duration = Duration::from_secs(10);
@@ -88,13 +66,6 @@ const STALLED: Duration = Duration::from_secs(10);
 /// The maximum links per libzmq context. A context allows 1,023 sockets, including closed ones that
 /// still linger.
 const LINKS_PER_CONTEXT: usize = 512;
-
-/// The most links whose handshakes are watched at a time. Each takes up to three more sockets. A link that
-/// is not watched times out instead of learning why it is refused.
-const WATCHED_LINKS: usize = 16;
-
-/// The listen backlog, sized for the workers that reconnect together after a restart.
-const LISTEN_BACKLOG: i32 = 16_384;
 
 /// An error in setting up a node's network.
 #[derive(Debug, thiserror::Error)]
@@ -235,16 +206,6 @@ impl Network {
         self
     }
 
-    fn new_context(&self) -> zmq::Context {
-        let context = zmq::Context::new();
-        if self.credentials.is_some()
-            && let Err(error) = context.set_io_threads(curve_threads())
-        {
-            tracing::debug!(%error, "one thread does all encryption");
-        }
-        context
-    }
-
     /// Creates a network that makes only outgoing connections.
     pub fn client(identity: Identity, clock: Clock) -> Result<Network, NetworkError> {
         let waker = Waker::new().map_err(NetworkError::Waker)?;
@@ -265,26 +226,6 @@ impl Network {
             gate: None,
             contexts: vec![zmq::Context::new()],
         })
-    }
-
-    fn router(&mut self, address: &str) -> zmq::Result<(Watched, String)> {
-        let mut socket = self.context().socket(zmq::ROUTER)?;
-        set_common_options(&mut socket, address, RARE_KEEPALIVE_S)?;
-        // Otherwise libzmq silently drops records to a full or unknown peer.
-        socket.set_router_mandatory(true)?;
-        // Otherwise a peer that reconnects with the same ID is ignored until TCP closes the old
-        // connection.
-        socket.set_router_handover(true)?;
-        socket.set_backlog(LISTEN_BACKLOG)?;
-        if let Some(credentials) = &self.credentials {
-            self.gate = Some(Gate::bind(self.context())?);
-            credentials.key.secure(&socket, None)?;
-            socket.set_zap_domain("remuda")?;
-        }
-        let socket = Watched::new(socket, self.gate.as_ref().map(|_| self.context()))?;
-        bind(socket.get(), address)?;
-        let bound = socket.get().get_last_endpoint()?.unwrap_or_else(|_| address.to_owned());
-        Ok((self.seated(socket)?, bound))
     }
 
     fn open(&mut self, link: Link, generation: Generation, address: String) {
@@ -311,39 +252,6 @@ impl Network {
                 self.sessions.not_opened(link, ErrorCode::Invalid, text);
             }
         }
-    }
-
-    /// Creates the socket of a link. Without a target it stays unconnected, and accepts no frame.
-    fn dealer(
-        &self,
-        link: Link,
-        context: usize,
-        server: Option<PublicKey>,
-        target: Option<&str>,
-    ) -> zmq::Result<Watched> {
-        let context = &self.contexts[context];
-        let mut socket = context.socket(zmq::DEALER)?;
-        let is_worker = self.sessions.identity().role == Role::Worker;
-        let idle_s = if is_worker { RARE_KEEPALIVE_S } else { KEEPALIVE_S };
-        set_common_options(&mut socket, target.unwrap_or_default(), idle_s)?;
-        let mut id = self.sessions.routing_id();
-        if let Some(credentials) = &self.credentials {
-            credentials.key.secure(&socket, server)?;
-            // libzmq would give links that open together the same thread, which is not yet busy.
-            socket.set_affinity(1 << (link.0 % context.get_io_threads()?.cast_unsigned()))?;
-            // The newest connection with a routing ID gets its replies, so the ID must be secret.
-            id = RoutingId::of(NodeId(crate::random::bits().map_err(|_| zmq::Error::EAGAIN)?));
-        }
-        socket.set_identity(id.as_bytes())?;
-        // Keep frames for an unconnected peer in the sessions' queues, which are bounded in bytes.
-        socket.set_immediate(true)?;
-        socket.set_reconnect_ivl(RECONNECT_MS)?;
-        socket.set_reconnect_ivl_max(RECONNECT_LONGEST_MS)?;
-        let watched = self.links.values().filter(|it| it.socket.monitor.is_some()).count();
-        let is_watched = watched < WATCHED_LINKS && self.seat.is_none();
-        let socket = self.seated(Watched::new(socket, is_watched.then_some(context))?)?;
-        target.map(|target| socket.get().connect(target)).transpose()?;
-        Ok(socket)
     }
 
     /// Returns the address that this node advertises, with its key in a closed cluster.
@@ -774,12 +682,6 @@ impl ReadySockets {
     }
 }
 
-/// Returns the number of threads that encrypt for one [`Network`]. Each connection uses one of them.
-#[must_use]
-pub fn curve_threads() -> i32 {
-    crate::cores::threads() as i32
-}
-
 fn source_of<'a>(id: &'a [u8], frame: &mut zmq::Message, gate: Option<&Gate>) -> Source<'a> {
     let key = gate.and_then(|_| key_of_frame(frame));
     key.map_or(Source::Bound(id), |key| Source::Keyed(id, key))
@@ -798,18 +700,6 @@ fn receive_last_part(socket: &zmq::Socket, part: &mut zmq::Message) -> bool {
     false
 }
 
-/// Binds `address` unless it is in use. On its own, libzmq would delete any file at a Unix socket's
-/// path and so take the address from a running process.
-pub(crate) fn bind(socket: &zmq::Socket, address: &str) -> zmq::Result<()> {
-    if let Some(path) = address.strip_prefix("ipc://")
-        && let Ok(found) = std::fs::symlink_metadata(path)
-        && (!found.file_type().is_socket() || UnixStream::connect(path).is_ok())
-    {
-        return Err(zmq::Error::EADDRINUSE);
-    }
-    socket.bind(address)
-}
-
 fn is_writable(socket: &zmq::Socket) -> bool {
     socket.get_events().is_ok_and(|events| events.contains(zmq::POLLOUT))
 }
@@ -820,14 +710,4 @@ fn message(frame: Vec<u8>) -> zmq::Message {
     } else {
         zmq::Message::from(frame)
     }
-}
-
-fn set_common_options(socket: &mut zmq::Socket, address: &str, idle_s: i32) -> zmq::Result<()> {
-    crate::keepalive::set(socket, idle_s, KEEPALIVE_S)?;
-    socket.set_ipv6(address.contains('['))?;
-    socket.set_sndhwm(HIGH_WATER_MARK)?;
-    socket.set_rcvhwm(HIGH_WATER_MARK)?;
-    socket.set_linger(LINGER_MS)?;
-    socket.set_maxmsgsize(limits::FRAME_BYTES as i64)?;
-    socket.set_handshake_ivl(HANDSHAKE_MS)
 }
