@@ -55,7 +55,7 @@ pub(crate) trait RemoteStore: Send + Sync {
     /// without waiting for the others.
     fn blocks(&self, names: &[BlockName], lengths: &Lengths, give: BlockCallback<'_>);
 
-    /// Fetches and verifies a range of a block of content that has `length` bytes. Returns `None` if the
+    /// Fetches and verifies a range of a block of content that has `length` bytes, or all of it. Returns `None` if the
     /// block can only be had whole.
     fn range(
         &self,

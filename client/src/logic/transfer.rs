@@ -289,7 +289,7 @@ impl Transfer {
     }
 
     /// Starts fetching a range of a block of content that has `length` bytes. Only the pieces that cover
-    /// the range travel. Ends with [`Output::Fetched`].
+    /// the range travel, unless a node can send only the whole block: that is then delivered. Ends with [`Output::Fetched`].
     #[doc(hidden)]
     pub fn get_block_range<E: From<NetworkEffect>>(
         &mut self,

@@ -21,15 +21,15 @@ impl Blocks {
         length: usize,
         part: &Range<usize>,
     ) -> Option<Bytes> {
-        let range = covering(part, length);
+        let starts = covering(part, length).step_by(PIECE_BYTES);
         let mut state = self.state();
-        let mut content = Vec::with_capacity(part.len());
-        for start in range.step_by(PIECE_BYTES) {
+        let within = |start: usize| {
             let piece = state.pieces.get(&(block, length, start))?;
-            let within = part.start.saturating_sub(start)..(part.end - start).min(piece.len());
-            content.extend_from_slice(piece.get(within)?);
-        }
-        Some(content.into())
+            part_of(piece, &(part.start.saturating_sub(start)..(part.end - start).min(piece.len())))
+        };
+        let parts = starts.map(within).collect::<Option<Vec<Bytes>>>()?;
+        drop(state);
+        Some(parts.concat().into())
     }
 
     /// Fetches part of a block of `length` bytes, and passes it to `then` on another thread. Passes `None`
@@ -63,10 +63,15 @@ impl Blocks {
         self.counters.fetched_bytes.fetch_add(content.len() as u64, Ordering::Relaxed);
         let mut state = self.state();
         state.last_arrival = self.clock.now();
+        if content.len() == length {
+            // A node before 0.5.0 sends whole blocks, so the next read must not ask it again.
+            drop(state);
+            self.keep(&[(BlockName::content(block), content.clone())]);
+            return Some(part_of(&content, part).ok_or(Refusal::Failed));
+        }
         for (piece, start) in content.chunks(PIECE_BYTES).zip(range.clone().step_by(PIECE_BYTES)) {
-            // A node before 0.5.0 sends the whole block, which a slice would hold in memory.
-            let copy = Bytes::copy_from_slice(piece);
-            state.pieces.insert((block, length, start), copy, piece.len() as u64);
+            let size = piece.len() as u64;
+            state.pieces.insert((block, length, start), content.slice_ref(piece), size);
         }
         let within = part.start - range.start..part.end - range.start;
         Some(part_of(&content, &within).ok_or(Refusal::Failed))

@@ -65,6 +65,7 @@ struct Reading {
     wanted: Range<u64>,
     /// The place in the file from which the offsets of pieces count.
     base: u64,
+    is_range: bool,
     read: u64,
 }
 
@@ -182,7 +183,7 @@ impl FileClient {
         };
         let get = get.expect("a client has few transfers");
         let wanted = wanted.start.min(plan.length)..wanted.end.min(plan.length);
-        self.readings.insert(get, Reading { file, wanted, base, read: 0 });
+        self.readings.insert(get, Reading { file, wanted, base, is_range, read: 0 });
     }
 
     fn transferred(
@@ -224,7 +225,12 @@ impl FileClient {
                     requests.push(other_bytes(kept.plan.file, offset));
                 }
                 let count = content.len() as u64;
-                reading.read += count;
+                // A range comes as its whole block if that has no proof.
+                let is_whole = reading.is_range
+                    && offset == reading.base
+                    && offset + count >= reading.wanted.end;
+                reading.read +=
+                    if is_whole { reading.wanted.end - reading.wanted.start } else { count };
                 self.logic.transfer_mut().consumed(now, get, count, effects);
             }
             Output::Fetched { get, result } => self.fetched(now, get, result, requests),

@@ -245,7 +245,7 @@ impl Transfer {
         }
     }
 
-    pub(super) fn fail_get(&mut self, get: GetId, error: TransferError) {
+    fn fail_get(&mut self, get: GetId, error: TransferError) {
         if self.gets.gets.contains_key(&get) {
             self.forget_get(get);
             self.outputs.push_back(Output::Fetched { get, result: Err(error) });
@@ -581,15 +581,17 @@ impl Transfer {
         match &get.target {
             Target::Block => self.deliver(id, 0, content),
             Target::Range { length, range } => {
-                if proven.is_none() && content.len() != *length {
+                if let Some(RangeProof { offset: begin, .. }) = proven {
+                    let piece = content.slice(range.start - begin..range.end - begin);
+                    let offset = range.start as u64;
+                    self.deliver(id, offset, piece);
+                } else if content.len() == *length {
+                    self.deliver(id, 0, content);
+                } else {
                     let why = format!("it has {} bytes, and not {length}", content.len());
                     let error = TransferError::NotAFile { file: FileId(block.0), why };
                     return self.fail_get(id, error);
                 }
-                let begin = proven.map_or(0, |it| it.offset);
-                let piece = content.slice(range.start - begin..range.end - begin);
-                let offset = range.start as u64;
-                self.deliver(id, offset, piece);
             }
             Target::File { file, range } if key.index == HEAD && kind == BlockKind::Manifest => {
                 let manifest = match Manifest::open(*file, &content) {

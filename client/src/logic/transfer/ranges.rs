@@ -1,6 +1,6 @@
 //! Fetches a range of a block, with the proof that it belongs to that block.
 //!
-//! If a node can give no proof, the fetch takes the whole block and delivers the range from that.
+//! If a node can give no proof, the fetch delivers the whole block, which its owner may want to keep.
 
 use std::ops::Range;
 
