@@ -25,6 +25,7 @@ mod status;
 mod step;
 mod submit;
 mod table;
+mod times;
 mod unseen;
 
 pub use self::keys::schema;

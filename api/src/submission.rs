@@ -14,7 +14,7 @@ mod dependencies;
 mod dry_run;
 mod file_patterns;
 mod flow;
-pub(crate) mod input_links;
+mod input_links;
 mod inputs;
 mod kept_for_get;
 mod notes;

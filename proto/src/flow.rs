@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{FileId, JobId};
+use crate::tree::ModificationTime;
 
 /// The input that keeps a step's plan and files from garbage collection. Tasks do not see it.
 pub const KEEPING_INPUT: &str = ".step";
@@ -38,6 +39,8 @@ pub struct StepRules {
     pub skip_codes: Vec<i32>,
     /// Those of the job's patterns that need no match.
     pub optional_outputs: Vec<String>,
+    /// True if a link into the worker's mount is wanted in place of a copy of the inputs.
+    pub links_inputs: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -114,7 +117,22 @@ pub struct StoredFile {
     pub file: FileId,
     pub length: u64,
     pub is_tree: bool,
+    /// Set only if the task must know which of the project's files are newer.
+    pub times: Option<Times>,
 }
+
+/// The modification times that an input has in the project.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Times {
+    OfFile(ModificationTime),
+    /// The stored [`TimesByPath`] of a folder's files.
+    OfFolder {
+        file: FileId,
+        length: u64,
+    },
+}
+
+pub type TimesByPath = BTreeMap<Vec<u8>, ModificationTime>;
 
 /// What the masters' "done" does not tell.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

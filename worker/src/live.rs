@@ -221,6 +221,7 @@ mod tests {
                 stdout: file("stdout"),
                 stderr: file("stderr"),
                 progress: file("progress"),
+                input_names: [].into(),
                 secrets: Secrets::new(vec![("A".into(), b"#secret".into())]),
             };
             self.listed.push(self.running.begin(task));

@@ -3,7 +3,7 @@
 //! The slots maintain the list. It holds only the paths of a task's output and progress files;
 //! `live.rs` reads them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -30,6 +30,8 @@ pub struct RunningTask {
     pub progress: PathBuf,
     /// The values to hide in these files.
     pub(crate) secrets: Secrets,
+    /// The entries of its scratch folder that are inputs.
+    pub(crate) input_names: BTreeSet<Vec<u8>>,
 }
 
 /// The list of running tasks. Clones share it.
@@ -100,6 +102,12 @@ impl RunningGuard {
     pub fn is_at(&self, stage: RunningStage) {
         self.running.tasks().stages.insert(self.number, stage);
     }
+
+    pub(crate) fn set_input_names(&self, names: &BTreeSet<Vec<u8>>) {
+        if let Some(task) = self.running.tasks().by_number.get_mut(&self.number) {
+            task.input_names.clone_from(names);
+        }
+    }
 }
 
 impl Drop for RunningGuard {
@@ -125,6 +133,7 @@ mod tests {
             stderr: "stderr".into(),
             progress: "progress".into(),
             secrets: Secrets::default(),
+            input_names: BTreeSet::new(),
         }
     }
 

@@ -13,6 +13,7 @@ use proto::flow::{StoredFile, index_paths};
 use proto::name::Pointer;
 
 use super::step::{InputSource, Step};
+use super::times;
 use crate::blocking::Cluster;
 use crate::error::{Error, Result};
 use crate::remote::{Location, Transfers, Watcher};
@@ -28,7 +29,13 @@ pub(super) struct NamedFiles {
     listings: BTreeMap<PathBuf, BTreeSet<OsString>>,
 }
 
-pub(super) type StoredFiles = BTreeMap<String, Vec<StoredFile>>;
+/// The same in storage.
+pub(super) struct StoredFiles {
+    /// They have their times, if any task of the flow needs those.
+    pub(super) by_text: BTreeMap<String, Vec<StoredFile>>,
+    /// The texts that name a makefile, or a folder with one.
+    pub(super) build_files: BTreeSet<String>,
+}
 
 impl NamedFiles {
     pub(super) fn add(&mut self, folder: &Path, text: &str, is_optional: bool) -> Result<()> {
@@ -92,6 +99,7 @@ impl NamedFiles {
         &self,
         cluster: &Cluster,
         client: &Client,
+        steps: &[Step],
         watcher: &mut dyn Watcher,
     ) -> Result<StoredFiles> {
         let cells = || self.cells.values().flatten();
@@ -115,7 +123,7 @@ impl NamedFiles {
                 Cell::Stored(source) => Some(stored_cell(cluster, source, &mut folders)?),
             });
         }
-        let (all, notes) =
+        let (mut all, notes) =
             client.put_each(files, &mut |so_far| watcher.stored(Transferred::of_folder(so_far)))?;
         let outdated =
             Vec::from_iter(self.cells.values().flat_map(|cells| outdated_indexes(cells)));
@@ -133,12 +141,27 @@ impl NamedFiles {
                 &Pointer { is_tree: file.is_tree, file: file.file, length: file.length }.into(),
             )?;
         }
+        let build_files = self.build_files();
+        if !build_files.is_empty() || steps.iter().any(|step| step.names_build_program) {
+            for (cell, file) in cells().zip(&mut all) {
+                if let Cell::Local(path) = cell {
+                    file.times = times::store(path, client)?;
+                }
+            }
+        }
         let mut all = all.into_iter();
-        Ok(self
+        let by_text = self
             .cells
             .iter()
             .map(|(text, cells)| (text.clone(), all.by_ref().take(cells.len()).collect()))
-            .collect())
+            .collect();
+        Ok(StoredFiles { by_text, build_files })
+    }
+
+    fn build_files(&self) -> BTreeSet<String> {
+        let has_one = |cells: &[Cell]| matches!(cells.first(), Some(Cell::Local(path)) if times::has_build_file(path));
+        let found = self.cells.iter().filter(|(_, cells)| has_one(cells));
+        found.map(|(text, _)| text.clone()).collect()
     }
 }
 

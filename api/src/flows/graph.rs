@@ -14,7 +14,7 @@ use super::rows;
 use super::spec::{StepSpec, tidy};
 use super::step::{Get, InputSource, Step, StepInput, StepSource, may_overlap};
 use super::table::{Column, Condition, Join, Role, Table, Wanted};
-use super::unseen;
+use super::{times, unseen};
 use crate::error::{Error, Result};
 use crate::file_rows::FILE_INPUT;
 use crate::local::home::with_home;
@@ -113,7 +113,9 @@ impl Graph {
             used,
             gets: Vec::new(),
             may_skip: false,
+            names_build_program: false,
         };
+        step.names_build_program = times::names_build_program(&step);
         let sources = Vec::from_iter(
             ["table", "each-line", "each-file", "rows"]
                 .into_iter()
@@ -452,8 +454,6 @@ impl Graph {
             });
         }
         self.notes.push(Code::UnseenFile, unseen::unsent_files(step, &self.flow.folder, &paths));
-        self.notes.push(Code::UnseenFile, unseen::make_without_times(step));
-        self.notes.push(Code::LinkedInput, unseen::walked_link(step, &paths));
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use crate::flags::Submit;
 
 /// The keys that only a flow has, or that mean more there, with their JSON types.
-const OWN: [(&str, &str, &str); 25] = [
+const OWN: [(&str, &str, &str); 26] = [
     ("name", "string", "The step's name within this flow"),
     (
         "shell",
@@ -50,6 +50,11 @@ const OWN: [(&str, &str, &str); 25] = [
     ("unless", "boolean object string", "The opposite of when"),
     ("otherwise", "object", "The input that readers get for each output, if the step is off"),
     ("temporary", "boolean string", "Drop the outputs once their readers are done"),
+    (
+        "link-inputs",
+        "boolean string",
+        "Let a worker without root link to the inputs in place of copying them",
+    ),
     ("reuse", "boolean string", "With false, the step runs every time"),
     ("script", "string", "Run this script, with command as its arguments"),
 ];

@@ -102,8 +102,11 @@ impl<'a> NewRun<'a> {
             })?;
             for part in inputs.iter().flatten() {
                 let Content::Files(stored) = &part.content else { continue };
-                for &flow::StoredFile { file, length, is_tree, .. } in stored {
+                for &flow::StoredFile { file, length, is_tree, times, .. } in stored {
                     self.add_kept(Pointer { is_tree, file, length }, &mut files)?;
+                    if let Some(flow::Times::OfFolder { file, length }) = times {
+                        self.add_kept(Pointer { is_tree: false, file, length }, &mut files)?;
+                    }
                 }
             }
             let checkpoint = self.tasks[position][row].checkpoint;

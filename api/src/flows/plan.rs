@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::internal::{EarlierTasks, NewTask, StepDecision, StepTask, StepTerms};
 use node::placeholders::Values;
 use proto::digest::Digest;
-use proto::flow::{self, InputKind, Part, StepRules};
+use proto::flow::{self, Content, InputKind, Part, StepRules};
 use proto::status::BlockKind;
 
 use super::files::StoredFiles;
@@ -31,6 +31,7 @@ impl Step {
             inputs: self.inputs.iter().map(|input| input.rule.clone()).collect(),
             skip_codes: self.spec.skip_codes.clone(),
             optional_outputs: self.spec.optional_outputs.clone(),
+            links_inputs: self.spec.links_inputs,
         }
     }
 
@@ -81,9 +82,16 @@ impl Planner<'_> {
         row: usize,
         mut name_of: impl FnMut(TaskRef) -> T,
     ) -> Result<Vec<Vec<Part<T>>>> {
-        let inputs = self.parts.of_task(step, row, &mut |text, _| {
-            Ok(self.files.get(text).cloned().unwrap_or_default())
+        let mut needs_times = step.names_build_program;
+        let mut inputs = self.parts.of_task(step, row, &mut |text, _| {
+            needs_times |= self.files.build_files.contains(text);
+            Ok(self.files.by_text.get(text).cloned().unwrap_or_default())
         })?;
+        for part in inputs.iter_mut().flatten().filter(|_| !needs_times) {
+            if let Content::Files(files) = &mut part.content {
+                files.iter_mut().for_each(|file| file.times = None);
+            }
+        }
         let convert = |parts: Vec<Part<TaskRef>>| {
             parts.into_iter().map(|part| part.with_task(&mut name_of)).collect()
         };

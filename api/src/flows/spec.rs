@@ -43,6 +43,7 @@ pub(super) struct StepSpec {
     pub(super) is_on: bool,
     pub(super) is_temporary: bool,
     pub(super) reuses: bool,
+    pub(super) links_inputs: bool,
 }
 
 pub(super) fn check_name(name: &str) -> Result<()> {
@@ -173,6 +174,7 @@ impl StepSpec {
                 & !keys.condition("unless", variables)?.unwrap_or(false),
             is_temporary: keys.flag("temporary")?.unwrap_or(false),
             reuses: keys.flag("reuse")?.unwrap_or(true),
+            links_inputs: keys.flag("link-inputs")?.unwrap_or(false),
             keys,
         };
         // The streams are always kept.

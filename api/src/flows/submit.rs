@@ -215,7 +215,7 @@ impl CheckedFlow {
         for (position, template) in &templates {
             fingerprints.insert(*position, client.fingerprint_of_template(template)?);
         }
-        let files = self.files.store(cluster, client, watcher)?;
+        let files = self.files.store(cluster, client, &self.graph.steps, watcher)?;
         let history = History::load(cluster.client(), &self.project.stored_name())?;
         Ok((
             Planner {

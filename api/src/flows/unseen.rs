@@ -5,11 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use node::text::first_few;
-use proto::flow::INPUTS_FOLDER;
 
 use super::spec::tidy;
 use super::step::{Step, may_overlap};
-use crate::submission::input_links::{follows_no_link, simple_commands};
 
 /// Splits a command roughly as a shell would.
 pub(super) fn words_of(step: &Step) -> impl Iterator<Item = &str> {
@@ -59,31 +57,6 @@ pub(super) fn unsent_files(
             step.spec.name,
             first_few(missed)
         )
-    })
-}
-
-/// Returns a note for a step that lets `make` compare the times of its inputs.
-pub(super) fn make_without_times(step: &Step) -> Option<String> {
-    let words = BTreeSet::from_iter(words_of(step).chain([step.spec.words[0].as_str()]));
-    let is_at_risk =
-        words.contains("make") && !words.contains("-B") && !words.contains("--always-make");
-    (is_at_risk && !step.inputs.is_empty()).then(|| {
-        format!(
-            "all inputs of {} have one time, so make keeps an old target that comes with them: give it -B",
-            step.spec.name
-        )
-    })
-}
-
-/// Returns a note for a step that walks one of the links in its folder.
-pub(super) fn walked_link(step: &Step, included: &BTreeSet<String>) -> Option<String> {
-    let text = step.spec.words.join(" ");
-    let is_link =
-        |word: &&str| *word == INPUTS_FOLDER || !word.contains('/') && included.contains(*word);
-    let mut walks = simple_commands(&text).filter(|words| follows_no_link(words));
-    let link = walks.find_map(|words| words.into_iter().find(is_link))?;
-    (!step.spec.keys.has("writable-inputs")).then(|| {
-        format!("in the tasks of {}, {link} is a link: give tar -h, or find -L", step.spec.name)
     })
 }
 

@@ -60,13 +60,13 @@ fn walks(text: &str, name: &str) -> bool {
 }
 
 /// Splits a shell's text roughly into the words of each program.
-pub(crate) fn simple_commands(text: &str) -> impl Iterator<Item = Vec<&str>> {
+fn simple_commands(text: &str) -> impl Iterator<Item = Vec<&str>> {
     text.split([';', '|', '&', '\n', '(', ')', '`'])
         .map(|command| command.split_whitespace().collect())
 }
 
 /// Returns true if these words walk folders, and would stop at a link.
-pub(crate) fn follows_no_link(words: &[&str]) -> bool {
+fn follows_no_link(words: &[&str]) -> bool {
     let has_letter = |word: &str, letter| {
         word.trim_start_matches('-').chars().all(char::is_alphabetic)
             && !word.starts_with("--")

@@ -35,6 +35,37 @@ fn inputs_have_their_names_and_indexes_with_and_without_a_mount() {
 }
 
 #[test]
+fn inputs_are_real_files_and_folders_and_no_part_of_a_checkpoint() {
+    let script = r#"mkdir lib; seq 99999 | tee big lib/a >notes
+        keys=('input = "big"' 'include = ["lib", "notes"]')
+        step pack 'tar cf all.tar inputs lib notes; cp -r inputs copy; find . -type l; tar xOf all.tar | wc -l'             "${keys[@]}" 'get = "stdout=packed"'
+        step hand 'ln -s {input:big} link' "${keys[@]}" 'output = ["link", "lib/a"]' 'get = ["link=linked", "lib/a=named"]'
+        step save 'if [ ! -e mine ]; then touch mine; remuda checkpoint; exit 1; fi; wc -l <lib/a'             "${keys[@]}" 'checkpoint = "0s"' 'retries = 1' 'get = "stdout=resumed"'
+        flow; cat packed resumed; cmp big linked; cmp big named"#;
+    for way in ["auto", "materialise"] {
+        Cluster::start(&["--masters=1", "--storage=1", "--workers=1", "--inputs", way])
+            .prints(&format!("{FUNCTIONS}{script}"), "299997\n99999\n");
+    }
+}
+
+#[test]
+fn make_sees_which_file_of_the_project_is_newer_and_other_steps_ignore_times() {
+    let script = r#"mkdir lib; printf 'out: in\n\tcp in out\n' >lib/Makefile; echo 'make -sC $1; head -1 $1/out' >build.sh
+        { echo new; seq 99999; } >lib/in; echo old >lib/out; touch -d '+1 day' lib/in; touch -d '+23 hours' lib/out
+        step include 'bash build.sh lib' 'include = "lib"' 'writable-inputs = true' 'get = "stdout=out/include"'
+        step input 'bash build.sh {input:lib}' 'input = "lib"' 'writable-inputs = true' 'get = "stdout=out/input"'
+        step ask 'make -qC lib || echo outdated' 'include = ["lib/Makefile", "lib/in", "lib/out"]' 'get = "stdout=out/ask"'
+        step plain 'cat {input:in}' 'input = "in=lib/in"'
+        flow; cat out/* | xargs; touch -d 2020-01-01 lib/in; new; flow; cat out/* | xargs"#;
+    for way in ["auto", "materialise"] {
+        Cluster::start(&["--masters=1", "--storage=1", "--workers=1", "--inputs", way]).prints(
+            &format!("{FUNCTIONS}{script}"),
+            "outdated new new\ninclude: 1 to run input: 1 to run ask: 1 to run\nold old\n",
+        );
+    }
+}
+
+#[test]
 fn a_failure_blocks_its_readers_unless_it_skips_the_row() {
     prints(
         r#"steps() {
@@ -303,11 +334,11 @@ fn what_a_task_would_miss_of_the_project_is_named_and_its_tools_count() {
     prints(
         r#"mkdir bin; printf '#!/bin/sh\necho 1\n' >bin/tool; chmod +x bin/tool; PATH=$PWD/bin:$PATH
         echo a | tee ids.txt x.bam >/dev/null; touch -d 2020-01-01 x.bam.bai
-        step count 'echo $(wc -l <ids.txt) >n.txt; : tool make; find inputs -type f' 'input = "x.bam"'
-        flow; grep -o -e 'do not see ids.txt:' -e 'x.bam.bai$' -e 'give it -B' -e 'inputs is a link' said | sort
+        step count 'echo $(wc -l <ids.txt) >n.txt; : tool' 'input = "x.bam"'
+        flow; grep -o -e 'do not see ids.txt:' -e 'x.bam.bai$' said | sort
         echo 'echo 2' >>bin/tool; new
         begin; step each 'echo {}' 'each-file = "*.txt"'; flow"#,
-        "do not see ids.txt:\ngive it -B\ninputs is a link\nx.bam.bai\ncount: 1 to run\nexit 2\n",
+        "do not see ids.txt:\nx.bam.bai\ncount: 1 to run\nexit 2\n",
     );
 }
 

@@ -10,7 +10,7 @@ use node::placeholders::{Values, capture, fill_pattern, names};
 use parking_lot::Mutex;
 use proto::flow::{
     self, Content, InputKind, InputRule, Outcome, Part, Report, Skip, StepPlan, StoredFile,
-    TaskAddress, TaskPlan,
+    TaskAddress, TaskPlan, Times, TimesByPath,
 };
 use proto::ids::{FileId, JobId, TaskIndex};
 use proto::segment::{Output, OutputContent, TREE_OUTPUT};
@@ -33,6 +33,8 @@ pub(crate) struct InputFile {
     pub(crate) folder: String,
     pub(crate) file: OutputMatch,
     pub(crate) indexes: Vec<OutputMatch>,
+    /// The times that its files have in the project, by their paths inside it. Most inputs have none.
+    pub(crate) times: TimesByPath,
 }
 
 #[derive(Debug)]
@@ -116,6 +118,18 @@ impl StepInputs {
         }];
         self.client.expand(&mut outputs).map_err(|error| missing("an input", &error))?;
         Ok(OutputMatch { path: stored.name.clone(), outputs })
+    }
+
+    fn times(&self, stored: &StoredFile) -> Result<TimesByPath, InputError> {
+        match stored.times {
+            None => Ok(TimesByPath::new()),
+            Some(Times::OfFile(time)) => Ok([(Vec::new(), time)].into()),
+            Some(Times::OfFolder { file, .. }) => {
+                let bytes = self.client.get_bytes(file).map_err(|it| missing("an input", &it))?;
+                flow::decode(&bytes)
+                    .ok_or_else(|| invalid("an input's times cannot be read".into()))
+            }
+        }
     }
 }
 
@@ -217,6 +231,7 @@ impl Search<'_> {
                         folder: part.folder.clone(),
                         file,
                         indexes: all.collect::<Result<_, _>>()?,
+                        times: self.step.times(&stored[0])?,
                     });
                 }
             }
@@ -275,7 +290,7 @@ impl Search<'_> {
                 // They may have equal names in different folders.
                 folder = format!("{folder}/{above}");
             }
-            self.files.push(InputFile { folder, file, indexes });
+            self.files.push(InputFile { folder, file, indexes, times: TimesByPath::new() });
         }
     }
 

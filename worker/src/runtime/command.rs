@@ -115,6 +115,7 @@ impl CommandRuntime {
         let context = &self.context;
         let mut setup =
             Setup::make(context, task, folder, prepared, stage, &mut self.startup, cancel)?;
+        listed.set_input_names(&folder.read_only_inputs);
         listed.is_at(RunningStage::Executed);
         let mut notes = std::mem::take(&mut setup.notes);
         let old = || stage.sources.old.clone().unwrap_or_default();
@@ -286,6 +287,7 @@ impl CommandRuntime {
             stderr: folder.stderr(),
             progress: progress(&folder),
             secrets: folder.secrets.clone(),
+            input_names: [].into(),
         });
         let prepared = self.context.inputs.prepare(task.spec, cancel).map(Arc::new);
 

@@ -96,6 +96,23 @@ pub(super) fn copy(
 
 /// Gives a copy the modes and times of its original. An index must not look older than its file.
 pub(super) fn copy_attributes(from: &Path, to: &Path) -> io::Result<()> {
+    each_pair(from, to, &|original, copy| {
+        copy.set_modified(original.modified()?)?;
+        copy.set_permissions(original.permissions())
+    })
+}
+
+/// Gives a copy only the times of its original.
+pub(super) fn copy_times(from: &Path, to: &Path) -> io::Result<()> {
+    each_pair(from, to, &|original, copy| copy.set_modified(original.modified()?))
+}
+
+/// Visits each file and folder of a copy, with the state of its original. A folder comes after its entries.
+fn each_pair(
+    from: &Path,
+    to: &Path,
+    visit: &dyn Fn(&fs::Metadata, &fs::File) -> io::Result<()>,
+) -> io::Result<()> {
     let found = fs::symlink_metadata(from)?;
     if found.is_symlink() {
         return Ok(());
@@ -103,10 +120,8 @@ pub(super) fn copy_attributes(from: &Path, to: &Path) -> io::Result<()> {
     if found.is_dir() {
         for entry in fs::read_dir(to)? {
             let entry = entry?;
-            copy_attributes(&from.join(entry.file_name()), &entry.path())?;
+            each_pair(&from.join(entry.file_name()), &entry.path(), visit)?;
         }
     }
-    let copy = fs::File::open(to)?;
-    copy.set_modified(found.modified()?)?;
-    copy.set_permissions(found.permissions())
+    visit(&found, &fs::File::open(to)?)
 }

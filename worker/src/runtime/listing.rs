@@ -113,6 +113,22 @@ struct Visit {
     links: Vec<PathBuf>,
 }
 
+/// The read-only inputs in the scratch folder of a flow's task. Outputs come from their originals, since the
+/// task could have put other files in their place.
+#[derive(Debug)]
+struct ShownInputs {
+    names: BTreeSet<Vec<u8>>,
+    scratch: PathBuf,
+    originals: PathBuf,
+}
+
+impl ShownInputs {
+    fn original_of(&self, path: &Path) -> Option<PathBuf> {
+        let inside = path.strip_prefix(&self.scratch).ok()?;
+        self.names.contains(inside.iter().next()?.as_bytes()).then(|| self.originals.join(inside))
+    }
+}
+
 /// The outputs of one task.
 #[derive(Debug)]
 pub(super) struct Listing<'a> {
@@ -132,6 +148,7 @@ pub(super) struct Listing<'a> {
     is_in_scratch: bool,
     /// For the task of a flow, the names of its inputs. Only a pattern that begins with one looks there.
     given_names: Option<BTreeSet<Vec<u8>>>,
+    shown_inputs: Option<ShownInputs>,
     followed_folders: usize,
     cancel: &'a Cancel,
 }
@@ -160,6 +177,11 @@ impl<'a> Listing<'a> {
             own: own.chain(sources.inputs.iter().map(|path| (path.clone(), true))).collect(),
             is_in_scratch: sources.start.is_none(),
             given_names: sources.step.as_ref().map(|step| step.given_names.clone()),
+            shown_inputs: sources.step.as_ref().map(|step| ShownInputs {
+                names: folder.read_only_inputs.clone(),
+                scratch: folder.scratch(),
+                originals: step.root.clone(),
+            }),
             followed_folders: 0,
             cancel,
         };
@@ -306,8 +328,13 @@ impl<'a> Listing<'a> {
                 kept_above,
                 links: visit.links.clone(),
             };
-            self.add(folder.as_fd(), part, inner, open)
-                .or_else(|error| self.record_unreadable(&name, error))?;
+            let added = match self.shown_inputs.as_ref() {
+                Some(inputs) if visit.path.is_empty() && inputs.names.contains(part) => {
+                    self.add_input(&inputs.originals.clone(), part, inner, open)
+                }
+                _ => self.add(folder.as_fd(), part, inner, open),
+            };
+            added.or_else(|error| self.record_unreadable(&name, error))?;
         }
         if before == self.listed.len() + open.len()
             && visit.kept_above.is_some()
@@ -316,6 +343,18 @@ impl<'a> Listing<'a> {
             self.push(visit.name.clone(), &fstat(&folder)?, Kind::Folder);
         }
         Ok(())
+    }
+
+    fn add_input(
+        &mut self,
+        originals: &Path,
+        name: &[u8],
+        visit: Visit,
+        open: &mut Vec<Visit>,
+    ) -> io::Result<()> {
+        let root = self.root(originals, true)?;
+        let above = self.roots[root].open.clone();
+        self.add(above.as_fd(), name, Visit { root, ..visit }, open)
     }
 
     fn add(
@@ -392,6 +431,8 @@ impl<'a> Listing<'a> {
     fn follow(&mut self, link: &Visit, open: &mut Vec<Visit>) -> io::Result<bool> {
         let at = self.roots[link.root].path.join(OsStr::from_bytes(&link.path));
         let Ok(target) = at.canonicalize() else { return Ok(false) };
+        let original = self.shown_inputs.as_ref().and_then(|inputs| inputs.original_of(&target));
+        let target = original.unwrap_or(target);
         let links: Vec<PathBuf> = link.links.iter().cloned().chain([at]).collect();
         let is_circle = links.iter().any(|link| link.starts_with(&target));
         let own = self.own.iter().find(|(path, _)| target.starts_with(path)).cloned();

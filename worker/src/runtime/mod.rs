@@ -54,6 +54,7 @@ mod stage;
 mod stamp;
 mod startup;
 mod step;
+mod step_folder;
 mod step_layout;
 mod storage_view;
 mod streams;

@@ -174,7 +174,9 @@ impl RebuiltTask<'_> {
     pub fn keep_files(&self, to: &Path) -> io::Result<()> {
         let Invocation { task, folder, start, .. } = self.invocation;
         for entry in fs::read_dir(folder.scratch())?.collect::<io::Result<Vec<_>>>()? {
-            fs::rename(entry.path(), to.join(entry.file_name()))?;
+            if !folder.is_read_only_input(&entry.path()) {
+                fs::rename(entry.path(), to.join(entry.file_name()))?;
+            }
         }
         if task.spec.options.start == Start::Workdir {
             copy(start, &to.join(WORK), None, &Cancel::new(std::thread::current()))?;

@@ -3,7 +3,7 @@
 //! They have the paths that they would have as outputs. The worker may be root, so it follows no link, and
 //! reads only what belongs to the task's user.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
@@ -37,8 +37,8 @@ pub(crate) struct RunningFiles {
 
 struct Shown {
     open: OwnedFd,
-    /// True for the scratch folder, whose folder of outputs is shown by itself.
-    holds_outputs: bool,
+    /// The scratch folder has inputs, and the folder of outputs, which is shown by itself.
+    left_out: BTreeSet<Vec<u8>>,
 }
 
 impl RunningFiles {
@@ -49,8 +49,10 @@ impl RunningFiles {
         let uid = fstat(&scratch)?.st_uid;
         let others =
             [open_inside(scratch.as_fd(), OUTPUTS, OFlags::DIRECTORY), open(WORK.as_bytes())];
-        let others = others.into_iter().flatten().map(|open| Shown { open, holds_outputs: false });
-        let folders = others.chain([Shown { open: scratch, holds_outputs: true }]).collect();
+        let others =
+            others.into_iter().flatten().map(|open| Shown { open, left_out: BTreeSet::new() });
+        let left_out = task.input_names.iter().cloned().chain([OUTPUTS.to_vec()]).collect();
+        let folders = others.chain([Shown { open: scratch, left_out }]).collect();
         Ok(RunningFiles { attempt: task.attempt, folders, uid })
     }
 
@@ -101,7 +103,7 @@ impl RunningFiles {
                 continue;
             };
             let mut names = if path.is_empty() { names_in(&above)? } else { vec![name.to_vec()] };
-            names.retain(|name| !(folder.holds_outputs && path.is_empty() && name == OUTPUTS));
+            names.retain(|name| !(path.is_empty() && folder.left_out.contains(name)));
             for name in names {
                 exists |= add(above.as_fd(), parent, &name, &mut listed)?;
             }

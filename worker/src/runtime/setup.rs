@@ -129,9 +129,7 @@ impl Setup {
             checkpoint.surroundings.add_places(stable_paths.iter().flat_map(StablePaths::paths));
             resumed = Some(checkpoint.restore(&context.client, folder, cancel)?);
         }
-        if let Some(step) = &stage.sources.step {
-            step.link(folder, description.writable_inputs, cancel).map_err(RunError::of_copying)?;
-        }
+        stage.show_step_inputs(task.spec, folder, cancel)?;
         let mut notes = Notes::default();
         notes.push(Code::IncompleteInput, input_gaps);
         notes.push(Code::Checkpoint, resumed.as_ref().and_then(|resumed| resumed.note.clone()));

@@ -71,6 +71,18 @@ impl Stage {
         Ok(self.sources.step.as_ref().is_none_or(StepTask::runs))
     }
 
+    /// Puts the inputs of a flow's task into its working folder.
+    pub(super) fn show_step_inputs(
+        &mut self,
+        spec: &JobSpec,
+        folder: &mut TaskFolder,
+        cancel: &Cancel,
+    ) -> Result<(), RunError> {
+        let Some(step) = &self.sources.step else { return Ok(()) };
+        step.show(folder, spec.description.writable_inputs, &mut self.mounts, cancel)
+            .map_err(RunError::of_copying)
+    }
+
     /// Puts the task's values into the patterns of its outputs.
     pub(super) fn fill_patterns(
         &mut self,

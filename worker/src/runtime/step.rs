@@ -5,23 +5,25 @@ use std::ffi::OsStr;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use client::{Client, Selection};
 use node::placeholders::fill_arguments;
 use proto::description::{JobDescription, Program, Runtime};
-use proto::flow::{InputKind, Outcome, Report, Skip, StepRules};
+use proto::flow::{InputKind, Outcome, Report, Skip, StepRules, TimesByPath};
 use proto::ids::FileId;
 use proto::ids::TaskIndex;
 use proto::limits::ARGUMENT_BYTES;
 use proto::segment::Output;
 use proto::status::{Cause, OutputKind};
 use proto::time::Duration;
+use proto::tree::ModificationTime;
 
 use super::cancel::Cancel;
-use super::copy::copy;
 use super::folder::TaskFolder;
+use super::input_mounts::InputMounts;
+use super::step_folder::{self, Form};
 use super::step_layout::lay_out;
 use crate::inputs::dates::{Dates, time_ago};
 use crate::inputs::step::{FoundInputs, StepInputs, invalid};
@@ -38,6 +40,8 @@ pub(super) struct StepTask {
     /// The values of its placeholders.
     values: BTreeMap<String, Vec<Vec<u8>>>,
     files: Vec<Output>,
+    /// The times that some of those have in the project.
+    times: TimesByPath,
     /// The names in the working folder under which it sees those.
     pub(super) given_names: BTreeSet<Vec<u8>>,
     /// The folder that really holds them.
@@ -89,6 +93,7 @@ impl StepTask {
             layout.outputs.iter().filter_map(|file| file.name.split(|byte| *byte == b'/').next());
         found.given_names = first_parts.map(<[u8]>::to_vec).collect();
         found.files = layout.outputs;
+        found.times = layout.times;
         Ok(found)
     }
 
@@ -114,7 +119,8 @@ impl StepTask {
     ) -> Result<Option<Shown>, InputError> {
         // The clock of files lags a little.
         let time = dates.latest.unwrap_or_else(|| time_ago(Duration::from_secs(1)));
-        let selection = Selection::of_outputs(std::mem::take(&mut self.files));
+        let times = moved_before(std::mem::take(&mut self.times), time);
+        let selection = Selection::of_outputs(std::mem::take(&mut self.files), times.clone());
         if selection.stored_files().next().is_some()
             && let Some(mounted) = inputs.show_alone(&selection, time)?
         {
@@ -128,22 +134,33 @@ impl StepTask {
         fs::set_permissions(&self.root, Permissions::from_mode(0o555)).map_err(trouble)?;
         // Programs distrust an index that is older than its file, so all get one time.
         Dates { latest: Some(time) }.backdate(&self.root).map_err(trouble)?;
+        for (path, time) in times {
+            let path = self.root.join(OsStr::from_bytes(&path));
+            Dates { latest: Some(time) }.backdate(&path).map_err(trouble)?;
+        }
         Ok(None)
     }
 
     /// Makes its files appear in the working folder, unless a checkpoint has brought them.
-    pub(super) fn link(
+    pub(super) fn show(
         &self,
-        folder: &TaskFolder,
+        folder: &mut TaskFolder,
         is_writable: bool,
+        mounts: &mut InputMounts,
         cancel: &Cancel,
     ) -> io::Result<()> {
+        let form = match (is_writable, self.rules.links_inputs) {
+            (true, _) => Form::Writable,
+            (false, true) => Form::Linked,
+            (false, false) => Form::ReadOnly,
+        };
+        if !is_writable {
+            folder.read_only_inputs.clone_from(&self.given_names);
+        }
         for name in self.given_names.iter().map(|name| OsStr::from_bytes(name)) {
-            let path = folder.scratch().join(name);
-            match path.symlink_metadata() {
-                Ok(_) => {}
-                Err(_) if is_writable => copy(&self.root.join(name), &path, folder.user(), cancel)?,
-                Err(_) => symlink(self.root.join(name), path)?,
+            let at = folder.scratch().join(name);
+            if at.symlink_metadata().is_err() {
+                step_folder::show(&self.root.join(name), &at, form, folder, mounts, cancel)?;
             }
         }
         Ok(())
@@ -201,4 +218,12 @@ impl StepTask {
         });
         self.report.outcome = Outcome::Skipped { reason };
     }
+}
+
+/// Returns times in the same order that are all earlier than `latest`. The client's clock may be ahead.
+fn moved_before(mut times: TimesByPath, latest: ModificationTime) -> TimesByPath {
+    let newest = times.values().map(|time| time.seconds).max().unwrap_or(i64::MIN);
+    let excess = newest.saturating_sub(latest.seconds - 1).max(0);
+    times.values_mut().for_each(|time| time.seconds = time.seconds.saturating_sub(excess));
+    times
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::internal::OutputMatch;
 use node::text::tidy_path;
-use proto::flow::{INPUTS_FOLDER, InputKind, InputRule};
+use proto::flow::{INPUTS_FOLDER, InputKind, InputRule, TimesByPath};
 use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;
 
@@ -15,6 +15,8 @@ pub(super) struct StepLayout {
     pub(super) outputs: Vec<Output>,
     /// The paths of each input.
     pub(super) paths: Vec<Vec<Vec<u8>>>,
+    /// The files that have times from the project.
+    pub(super) times: TimesByPath,
 }
 
 /// A file or folder at its path.
@@ -67,8 +69,16 @@ fn place(
     let mut placed = BTreeMap::new();
     let mut clashing = BTreeSet::new();
     let mut paths = vec![Vec::new(); rules.len()];
-    for (input, InputFile { folder, file, .. }) in all() {
+    let mut times = TimesByPath::new();
+    for (input, InputFile { folder, file, times: own_times, .. }) in all() {
         let path = path_of(input, folder, file);
+        if !own_times.is_empty() {
+            let files = file.outputs.iter().zip(file.moved_to(&path));
+            let files = files.filter(|(output, _)| output.kind == OutputKind::File);
+            times.extend(
+                files.filter_map(|(old, new)| Some((new.name, *own_times.get(&old.name)?))),
+            );
+        }
         paths[input].push(path.clone());
         if let Some(other) = placed.insert(path, Placed { input, file }) {
             clashing.extend([input, other.input]);
@@ -99,5 +109,5 @@ fn place(
         outputs.extend(file.moved_to(path));
     }
     outputs.sort_by(|one, other| one.name.cmp(&other.name));
-    if clashing.is_empty() { Ok(StepLayout { outputs, paths }) } else { Err(clashing) }
+    if clashing.is_empty() { Ok(StepLayout { outputs, paths, times }) } else { Err(clashing) }
 }

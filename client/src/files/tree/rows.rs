@@ -85,7 +85,7 @@ impl Client {
                     });
                 }
             };
-            stored.push(StoredFile { name, mode, file, length, is_tree });
+            stored.push(StoredFile { name, mode, file, length, is_tree, times: None });
         }
         storing.finish(Path::new("the inputs"), &Folder::new(Vec::new())?)?;
         Ok((stored, notes))

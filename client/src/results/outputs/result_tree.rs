@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proto::digest::Digest;
+use proto::flow::TimesByPath;
 use proto::ids::{BlockId, FileId};
 use proto::segment::OutputContent;
 use proto::status::BlockKind;
@@ -53,7 +54,10 @@ impl ResultTree {
         let mut tree = ResultTree::default();
         let mut node = |content: &OutputContent| Ok(tree.node(content, None));
         let folder = folder_of(&selection.outputs, (Modes::ReadOnly, Some(modified)), &mut node)?;
-        tree.with_root(&folder)
+        if selection.times.is_empty() {
+            return tree.with_root(&folder);
+        }
+        tree.with_root(&with_times(&folder, b"", &selection.times)?)
     }
 
     /// Builds a folder for each task that is done and has outputs, and also returns those tasks. It reads
@@ -143,6 +147,23 @@ impl ResultTree {
         }
         Ok(self)
     }
+}
+
+/// Returns a folder whose entries have their own times. `prefix` is its path with a slash, or empty.
+fn with_times(folder: &Folder, prefix: &[u8], times: &TimesByPath) -> Result<Folder, ClientError> {
+    let mut entries = Vec::new();
+    for Entry { name, mode, modified, node } in folder.entries() {
+        let path = [prefix, name].concat();
+        let node = match node {
+            Node::Folder(inner) => {
+                Node::Folder(with_times(inner, &[&path[..], b"/"].concat(), times)?)
+            }
+            other => other.clone(),
+        };
+        let modified = times.get(&path).copied().or(*modified);
+        entries.push(Entry { name: name.clone(), mode: *mode, modified, node });
+    }
+    Ok(Folder::new(entries)?)
 }
 
 fn block_of(content: &[u8]) -> BlockId {

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use proto::flow::TimesByPath;
 use proto::ids::FileId;
 use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;
@@ -22,6 +23,8 @@ use crate::results::output_paths::{OutputAt, output_path};
 pub struct Selection {
     pub(super) outputs: Vec<Output>,
     is_file: bool,
+    /// The files that have times of their own in a mount.
+    pub(super) times: TimesByPath,
 }
 
 impl Selection {
@@ -36,7 +39,9 @@ impl Selection {
         cut: &mut CutStreams,
     ) -> Result<Selection, ClientError> {
         match reader.at(client, path, cut)? {
-            OutputAt::Folder(outputs) => Ok(Selection { outputs, is_file: false }),
+            OutputAt::Folder(outputs) => {
+                Ok(Selection { outputs, is_file: false, times: TimesByPath::new() })
+            }
             OutputAt::One(Output {
                 kind: OutputKind::Link,
                 content: OutputContent::Packed(target),
@@ -48,7 +53,7 @@ impl Selection {
                 let name = output_path(&output).rsplit(|it| *it == b'/').next();
                 let name = name.unwrap_or_default().to_vec();
                 let outputs = vec![Output { kind: OutputKind::File, name, ..output }];
-                Ok(Selection { outputs, is_file: true })
+                Ok(Selection { outputs, is_file: true, times: TimesByPath::new() })
             }
         }
     }
@@ -59,7 +64,7 @@ impl Selection {
         let name = name.to_vec();
         let content = OutputContent::File { file, length };
         let output = Output { kind: OutputKind::File, name, mode, is_cut: false, content };
-        Selection { outputs: vec![output], is_file: true }
+        Selection { outputs: vec![output], is_file: true, times: TimesByPath::new() }
     }
 
     /// Internal. Makes a folder of selected folders, and of links with their targets.
@@ -89,14 +94,14 @@ impl Selection {
             outputs.push(entry(OutputKind::Link, name, target.as_os_str().as_bytes()));
         }
 
-        Selection { outputs, is_file: false }
+        Selection { outputs, is_file: false, times: TimesByPath::new() }
     }
 
     /// Internal. Makes a folder of files with these paths.
     #[doc(hidden)]
     #[must_use]
-    pub fn of_outputs(outputs: Vec<Output>) -> Selection {
-        Selection { outputs, is_file: false }
+    pub fn of_outputs(outputs: Vec<Output>, times: TimesByPath) -> Selection {
+        Selection { outputs, is_file: false, times }
     }
 
     /// Internal. Returns false if a single file is selected.

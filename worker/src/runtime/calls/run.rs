@@ -528,6 +528,7 @@ impl<'a> Run<'a> {
             stderr: folder.stderr(),
             progress: progress(folder),
             secrets: folder.secrets.clone(),
+            input_names: [].into(),
         });
         listed.is_at(RunningStage::Executed);
         let file = self.context.spawner.folder().join(name_of(&AttemptId { job, task, attempt }));

@@ -2,7 +2,7 @@
 //!
 //! The worker may be root. As in `listing.rs`, it opens each name relative to its parent and follows no link.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
@@ -42,6 +42,8 @@ pub(super) struct TaskFiles {
     pub(super) secrets: Secrets,
     pub(super) surroundings: Surroundings,
     pub(super) inputs_time: ModificationTime,
+    /// The paths that each attempt gets anew.
+    pub(super) left_out: BTreeSet<Vec<u8>>,
     /// With `--only-changed`, the matches of the patterns that no earlier attempt has changed.
     pub(super) old: BTreeMap<Vec<u8>, Stamp>,
 }
@@ -103,7 +105,9 @@ impl TaskFiles {
         let root = open_root(&self.folder)?;
         let present = FOLDERS.into_iter().filter(|name| self.folder.join(name).exists());
         present
-            .filter_map(|name| entry_of(root.as_fd(), b"", name.as_bytes(), visit).transpose())
+            .filter_map(|name| {
+                entry_of(root.as_fd(), b"", name.as_bytes(), &self.left_out, visit).transpose()
+            })
             .collect()
     }
 
@@ -121,9 +125,13 @@ fn entry_of(
     above: BorrowedFd<'_>,
     folder: &[u8],
     name: &[u8],
+    left_out: &BTreeSet<Vec<u8>>,
     visit: Visit<'_>,
 ) -> io::Result<Option<Entry>> {
     let path = below(folder, name);
+    if left_out.contains(&path) {
+        return Ok(None);
+    }
     let failed = |error: io::Error| match error.raw_os_error() {
         Some(libc::ENOENT) => changed(&path),
         Some(_) => io::Error::other(format!("cannot read {}: {error}", shown(inner(&path)))),
@@ -144,7 +152,7 @@ fn entry_of(
         for entry in Dir::read_from(&open)? {
             match entry?.file_name().to_bytes() {
                 b"." | b".." => {}
-                name => entries.extend(entry_of(open.as_fd(), &path, name, visit)?),
+                name => entries.extend(entry_of(open.as_fd(), &path, name, left_out, visit)?),
             }
         }
         Some(Node::Folder(Folder::new(entries).map_err(io::Error::other)?))

@@ -1,0 +1,78 @@
+//! Gives the tasks that may run `make` the modification times of the project's files.
+//!
+//! Other tasks see one time for all inputs, so that `touch` or a new checkout runs none of them again.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use client::Client;
+use proto::flow::{self, Times, TimesByPath};
+use proto::limits::TREE_DEPTH;
+use proto::tree::ModificationTime;
+
+use super::step::Step;
+use super::unseen::words_of;
+use crate::error::Result;
+
+const BUILD_PROGRAMS: [&str; 3] = ["make", "gmake", "ninja"];
+const BUILD_FILES: [&str; 4] = ["Makefile", "makefile", "GNUmakefile", "build.ninja"];
+
+pub(super) fn names_build_program(step: &Step) -> bool {
+    let words = words_of(step).chain([step.spec.words[0].as_str()]);
+    let mut programs = words.filter_map(|word| word.rsplit('/').next());
+    programs.any(|program| BUILD_PROGRAMS.contains(&program))
+}
+
+/// Returns true for a makefile, and for a folder that has one.
+pub(super) fn has_build_file(path: &Path) -> bool {
+    let is_build_file = |file: &Path| {
+        BUILD_FILES.iter().any(|name| file.ends_with(name))
+            || file.extension() == Some(OsStr::new("mk"))
+    };
+    is_build_file(path) || files_in(path).iter().any(|file| is_build_file(file))
+}
+
+/// Returns the times of a file or folder, and stores those of a folder.
+pub(super) fn store(path: &Path, client: &Client) -> Result<Option<Times>> {
+    if !path.is_dir() {
+        return Ok(time_of(path).map(Times::OfFile));
+    }
+    let with_time =
+        |file: &PathBuf| Some((file.as_os_str().as_bytes().to_vec(), time_of(&path.join(file))?));
+    let times = TimesByPath::from_iter(files_in(path).iter().filter_map(with_time));
+    let bytes = flow::encode(&times);
+    let length = bytes.len() as u64;
+    Ok(Some(Times::OfFolder { file: client.put_bytes(bytes)?, length }))
+}
+
+fn time_of(path: &Path) -> Option<ModificationTime> {
+    let found = path.metadata().ok()?;
+    Some(ModificationTime { seconds: found.mtime(), nanoseconds: found.mtime_nsec() as u32 })
+}
+
+/// Returns the paths of a folder's files. The upload reports what cannot be read.
+fn files_in(top: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    let mut followed = BTreeSet::new();
+    let mut folders = vec![PathBuf::new()];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(top.join(&folder)).into_iter().flatten().flatten() {
+            let path = folder.join(entry.file_name());
+            let Ok(kind) = entry.file_type() else { continue };
+            // The upload follows links that lead out of the folder. They may form a circle.
+            let is_new_folder = kind.is_symlink()
+                && entry.path().is_dir()
+                && entry.path().canonicalize().is_ok_and(|target| followed.insert(target));
+            if !kind.is_dir() && !is_new_folder {
+                files.push(path);
+            } else if path.iter().count() < TREE_DEPTH {
+                folders.push(path);
+            }
+        }
+    }
+    files
+}
