@@ -304,6 +304,7 @@ class Client:
             parts = reusing.submit(fn, arguments, [it._parts[0].job for it in sources])
             job = Job[T](self, parts, name, has_calls=True)
             job._taken = reusing.taken
+            job._find_stale = reusing.check
             ended = reusing.ended
             job.id = uuid.UUID(parts[0].job) if parts else job.id
         elif named:
@@ -311,6 +312,7 @@ class Client:
             parts, key = named.submit(nested(self._options), fn, arguments, upstream)
             job = kind(self, parts, name, has_calls=True)
             job._key, ended = key if resume else None, named.ended
+            job._find_stale = named.check
             job.id = _resume.id_of(connection, parts) if parts else job.id
         else:
             job = self._map(fn, arguments, None, self._options)

@@ -81,7 +81,7 @@ class NotPicklable(RemudaError, pickle.PicklingError, TypeError):
 
 
 class FunctionChanged(RemudaError, RuntimeError):
-    """`resume=True` found results of another function under the same name."""
+    """`resume=True` found results of another function, or a map took up calls that had read older data."""
 
 
 class LockLost(RemudaError, RuntimeError):

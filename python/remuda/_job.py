@@ -22,7 +22,7 @@ from ._commands import RetryArguments, RetryRequest
 from ._connection import Connection, Connector
 from ._display import _lookout, _notebook, _progress
 from ._display._echo import Echo
-from ._errors import ClusterError, ClusterNotFound, JobNotFound, say, tell, warn
+from ._errors import ClusterError, ClusterNotFound, FunctionChanged, JobNotFound, say, tell, warn
 from ._on_worker._rows import Shape
 from ._options import Options, StrPath
 from ._output import Decoder, Entry, Failure, TaskOutput, unwrap
@@ -130,6 +130,9 @@ class Job(Generic[T]):
         self._has_told_all = False
         # The items that this run has reused by taking an equal job. The cluster does not mark those.
         self._taken: list[tuple[int, int]] = []
+        # Set if this run has taken up running calls. After the end, it describes the stale results.
+        self._find_stale: Callable[[], str] | None = None
+        self._stale = ""
         self._may_wait = True
         # A map without items makes no job, and has the nil UUID.
         self.id = uuid.UUID(parts[-1].job) if parts else uuid.UUID(int=0)
@@ -163,7 +166,8 @@ class Job(Generic[T]):
         return self._parts
 
     def _tell_notices(self, only_at_end: bool = False) -> None:
-        """Warns once of what workers have said about the tasks."""
+        """Warns once of what workers have said about the tasks. Raises if results are stale."""
+        self._refuse_stale(only_at_end)
         if not self._parts or self._has_told_all:
             return
         with contextlib.suppress(ClusterError, JobNotFound):
@@ -176,6 +180,15 @@ class Job(Generic[T]):
                 if not is_meant and text not in self._told:
                     self._told.add(text)
                     warn(code, f"the job {self.name or self.id}: {text}")
+
+    def _refuse_stale(self, only_at_end: bool) -> None:
+        for source in self._sources:
+            source._refuse_stale(only_at_end=True)
+        if self._find_stale and (not only_at_end or self.status().has_ended):
+            self._stale = self._find_stale()
+            self._find_stale = None
+        if self._stale:
+            raise FunctionChanged(self._stale)
 
     def __repr__(self) -> str:
         return f"<remuda.Job {self.name or ''}{' ' if self.name else ''}{self.id}>"

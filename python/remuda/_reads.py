@@ -135,9 +135,9 @@ class LocalStates:
         if not stat.S_ISREG(found.st_mode):
             return "no file"
         if kind == STATUS:
-            return str(found.st_size)
+            return f"{found.st_size} {found.st_mode:o}"
         if kind == TIMES:
-            return f"{found.st_size} {found.st_mtime_ns}"
+            return f"{found.st_size} {found.st_mode:o} {found.st_mtime_ns}"
         # The last part tells apart two files of equal size and time, but also two copies of one.
         stamp = f"{found.st_size} {found.st_mtime_ns}/{found.st_ctime_ns}"
         # All members of a cluster see the digest, and could guess a password from it.

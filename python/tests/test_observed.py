@@ -197,6 +197,34 @@ def test_a_link_counts_by_its_target(again, tmp_path):
         assert again(lambda _: link.resolve().name, [0]) == wanted
 
 
+@pytest.mark.parametrize("link", [os.symlink, os.link])
+def test_a_file_counts_behind_a_link_that_the_call_makes(again, tmp_path, link):
+    def read(name):
+        link(os.path.join(tmp_path, name + ".txt"), "staged")
+        with open("staged") as file:
+            os.remove("staged")
+            return file.read()
+
+    for text, wanted in [("1", ["1"]), ("1", []), ("2", ["2"])]:
+        if wanted:
+            (tmp_path / "data.txt").write_text(text)
+        assert again(read, ["data"]) == wanted
+
+
+def test_a_mode_and_a_link_without_a_target_count(again, tmp_path):
+    def look(name):
+        path = os.path.join(tmp_path, "." + name)
+        return os.readlink(path) if name == "link" else os.access(path, os.X_OK)
+
+    (tmp_path / ".tool").touch()
+    (tmp_path / ".link").symlink_to("a")
+    assert again(look, ["link", "tool"]) == ["a", False]
+    (tmp_path / ".tool").chmod(0o755)
+    (tmp_path / ".link").unlink()
+    (tmp_path / ".link").symlink_to("b")
+    assert again(look, ["link", "tool"]) == ["b", True]
+
+
 def test_a_file_that_comes_while_a_call_looks_for_it_counts_as_present(again, tmp_path):
     signal = str(tmp_path / "go")
 
@@ -361,3 +389,30 @@ def test_a_cache_that_a_later_call_may_have_filled_is_named(scripts):
         for _ in range(2):
             scripts.run(script.replace("FUNCTION", function))
         assert ("what calls may keep in arrays" in scripts.stderr) == is_named, scripts.stderr
+
+
+@pytest.mark.parametrize("how", ["options(reuse='rows').map(", "map(resume='auto', "])
+def test_a_running_call_that_has_read_an_old_file_fails_the_run_that_takes_it_up(
+    scripts, tmp_path, until, how
+):
+    start, _, keywords = how.rpartition("(")
+    script = f"""
+        def read(name):
+            with open(f"{{HERE}}/{{name}}.txt") as file, open(f"{{HERE}}/began", "a"):
+                text = file.read()
+            while not os.path.exists(f"{{HERE}}/go"):
+                time.sleep(0.01)
+            return text
+        job = client.{start}(read, ["weights"], {keywords}name=HERE)
+        if os.path.exists("second"):
+            open("go", "a").close()
+        print(list(job))
+    """
+    (tmp_path / "weights.txt").write_text("old")
+    first = scripts.start(script)
+    until((tmp_path / "began").exists)
+    first.kill()
+    (tmp_path / "weights.txt").write_text("new")
+    (tmp_path / "second").touch()
+    assert "1 results of" in scripts.run(script, returncode=1)
+    assert scripts.run(script) == "['new']"

@@ -25,6 +25,7 @@ from .._sending._submission import Arguments, Calls, name_of, prepare_map
 from .._stored import read_whole
 from . import _fingerprint, _released_digests
 from ._generation import generation
+from ._late_calls import LateCalls
 from ._record import Record, listed
 from ._renewal import Renewal
 from ._sent_packages import SentPackages
@@ -139,6 +140,8 @@ class NamedMap:
             pass
         # The parts that an earlier run has completed.
         self.ended: list[str] = []
+        # Set if other parts were running. It says which results are stale, after the end.
+        self.check: Callable[[], str] | None = None
         self._has_released = "function" in self._latest or "has_released" in self._latest
 
     @property
@@ -234,7 +237,11 @@ class NamedMap:
         parts = self._kept(history, mark, record, function) if self._resume else []
         present = Present(calls, Context()) if self._resume else None
         renewal = None
+        self.check = None
         if present and parts and "context" in history.marks[-1]:
+            if self._resume != "anyway" and whole(connection, parts[0].job)[0].is_active:
+                late = LateCalls(present, self._name)
+                self.check = functools.partial(late.problem, parts, parts[-1].job)
             renewal = Renewal(present, parts, len(calls), keeps_all=self._resume == "anyway")
         if parts and self._resume != "anyway":
             self._warn_of_other_changes(history, record, function, renewal)
@@ -243,6 +250,7 @@ class NamedMap:
         if renewal and renewal.changes:
             reused = self._renew(history, renewal, job)
             parts = []
+            self.check = None
         missing = joined([run for part in parts for run in _missing(connection, part).items()])
         if not parts or missing:
             mark = {

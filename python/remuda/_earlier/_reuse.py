@@ -24,6 +24,7 @@ from .._sending._submission import Arguments, Calls, name_of, prepare_map
 from .._stored import read_whole
 from ._fingerprint import Fingerprint, FingerprintForReuse
 from ._generation import generation
+from ._late_calls import LateCalls
 from ._record import Record, listed
 from ._resume import Mark, end_of_series, warn_of_newer_secrets
 from ._sent_packages import SentPackages
@@ -101,6 +102,8 @@ class ReusingMap:
         self.ended: list[str] = []
         # The items that were done already, if an equal job takes the place of this one.
         self.taken: list[Run] = []
+        # Set if that job was running. It says which results are stale, after the end.
+        self.check: Callable[[], str] | None = None
 
     def submit(
         self, function: Callable[..., Any], arguments: Arguments, sources: Sequence[str]
@@ -156,6 +159,8 @@ class ReusingMap:
             # In this order, a simultaneous start is either among the earlier jobs, or has our UUID.
             _, counter = end_of_series(connection, key)
             earlier = self._earlier(record, released_record, packages, name_of(function))
+            late = LateCalls(present, self._name)
+            was_active = earlier.newest and whole(connection, earlier.newest)[0].is_active
             survey = Survey(present, walk, fingerprints, self._by, from_released)
             for old, old_mark in earlier.equal.items():
                 survey.add(old, old_mark, is_newest=old == earlier.newest)
@@ -163,9 +168,10 @@ class ReusingMap:
                 # An interpreter of this run may have loaded the old state.
                 generation.begin()
             job = _native.Reuse.job_id(key, counter)
-            parts = self._take_newest(earlier, mark, survey) or self._send(
-                job, calls, survey, mark, earlier
-            )
+            parts = self._take_newest(earlier, mark, survey)
+            if parts and was_active:
+                self.check = functools.partial(late.problem, parts, parts[0].job)
+            parts = parts or self._send(job, calls, survey, mark, earlier)
         if earlier.equal and (url := items.fingerprint.url):
             say(
                 "not_compared",

@@ -48,6 +48,8 @@ Handler = Callable[..., None]
 class Listener(Protocol):
     # True if the path of the last `on_path` did not exist.
     was_absent: bool
+    # True once a call has made a symbolic link.
+    has_made_link: bool
 
     def on_path(self, kind: str, path: str, caller: types.FrameType) -> None: ...
     def share(self, read: Read) -> None: ...
@@ -104,6 +106,8 @@ class Hooks:
             "os.scandir": self._on_scan,
             "os.mkdir": lambda caller, path, *_: self._on_path(_reads.WRITE, caller, path),
             "os.rename": lambda caller, _, path, *__: self._on_path(_reads.WRITE, caller, path),
+            "os.link": lambda caller, path, *_: self._on_path(_reads.CONTENT, caller, path),
+            "os.symlink": lambda *_: setattr(listener, "has_made_link", True),
             "import": self._on_import,
             "ctypes.dlopen": self._on_library,
         }

@@ -59,6 +59,7 @@ class Observer:
         self._loaded: set[tuple[str, str]] = set()
         self._kept: KeptState | None = None
         self.was_absent = False
+        self.has_made_link = False
         header = _task.header
         local = _task.code_folders[1 : len(header["code"]) - header["package_trees"]]
         for folder in _task.code_folders:
@@ -96,6 +97,10 @@ class Observer:
     def on_path(self, kind: str, path: str, caller: types.FrameType) -> None:
         self.was_absent = False
         name = self._name_of(path)
+        if not name and self.has_made_link and self._root_of(path):
+            # It may lead out of the call's own folder.
+            path = os.path.realpath(path)
+            name = self._name_of(path)
         if not name and kind not in _WRITES:
             self._on_installed(kind, path, caller)
         if not name or (_reads.WRITE, name) in self._current:
@@ -231,7 +236,7 @@ class Observer:
         if read.kind == _reads.WRITE:
             state = self._states.of(read.kind, read.name) or _reads.ABSENT
             return None if state == _reads.ABSENT else read._replace(state=state)
-        return read if read.state == _reads.ABSENT or os.path.exists(read.name) else None
+        return read if read.state == _reads.ABSENT or os.path.lexists(read.name) else None
 
     def _new_link(self, before: str, reads: list[Read]) -> str:
         link = before, sorted(reads)
