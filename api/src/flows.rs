@@ -8,6 +8,7 @@
 
 mod earlier;
 mod fetch;
+mod fetch_record;
 mod file;
 mod files;
 mod graph;

@@ -134,6 +134,14 @@ pub enum Times {
 
 pub type TimesByPath = BTreeMap<Vec<u8>, ModificationTime>;
 
+/// Returns true for the path of a file by which `make` or `ninja` compares times.
+#[must_use]
+pub fn is_build_file(path: &[u8]) -> bool {
+    let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    ["Makefile", "makefile", "GNUmakefile"].iter().any(|start| name.starts_with(start.as_bytes()))
+        || [".mk", ".mak", ".make", ".ninja"].iter().any(|end| name.ends_with(end.as_bytes()))
+}
+
 /// What the masters' "done" does not tell.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
@@ -146,6 +154,8 @@ pub struct Report {
     pub skips: BTreeSet<Skip>,
     /// True if it builds on a failure, and so is never reused.
     pub lacks_failed: bool,
+    /// The times of its outputs, if they or its inputs belong to a build.
+    pub times: TimesByPath,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -373,7 +373,9 @@ fn refuse_to_replace(
     // Otherwise the task has met the same protection, and has got past it.
     let was_open_to_task = sent.is_some_and(|sent| sent.mode & 0o200 != 0);
     let why = if now == Content::Other || !is_as_sent && harmless != Some(&now) {
-        if sent.is_some() {
+        if found.is_dir() {
+            "it is a folder here, and a run deletes none"
+        } else if sent.is_some() {
             "it was changed here meanwhile"
         } else {
             "something else has that name here"

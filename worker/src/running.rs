@@ -103,9 +103,9 @@ impl RunningGuard {
         self.running.tasks().stages.insert(self.number, stage);
     }
 
-    pub(crate) fn set_input_names(&self, names: &BTreeSet<Vec<u8>>) {
+    pub(crate) fn set_input_names(&self, names: BTreeSet<Vec<u8>>) {
         if let Some(task) = self.running.tasks().by_number.get_mut(&self.number) {
-            task.input_names.clone_from(names);
+            task.input_names = names;
         }
     }
 }

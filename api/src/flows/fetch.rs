@@ -12,30 +12,19 @@ use client::{Client, Notes, content_id, local_id};
 use node::logic::range_set::RangeSet;
 use node::placeholders::{Values, fill, fill_pattern, names};
 use node::text::first_few;
-use proto::flow::{self, Outcome};
-use proto::ids::FileId;
+use proto::flow::Outcome;
 use proto::segment::Output;
 use proto::status::{OutputKind, TaskState};
-use serde::{Deserialize, Serialize};
 
+use super::fetch_record::{self, FetchRecord, Written};
 use super::graph::Graph;
 use super::history::{RunStep, RunTask, each_result, find_job};
+use super::project::Project;
 use super::run::FlowRun;
 use super::step::Get;
 use crate::error::{Error, Result};
-use crate::layout::{Stamp, stamp_of};
+use crate::layout::stamp_of;
 use crate::local::home::with_home;
-
-/// A path that a fetch has written, or was about to.
-#[derive(Default, Serialize, Deserialize)]
-struct Written {
-    /// After a fetch that was killed, it may have any of these.
-    contents: Vec<FileId>,
-    /// Set if it had the only one of those in this state.
-    stamp: Option<Stamp>,
-    /// The mode of the output that it was last.
-    mode: Option<u16>,
-}
 
 struct Fetch<'a> {
     client: &'a Client,
@@ -43,7 +32,7 @@ struct Fetch<'a> {
     /// By their paths from that folder.
     wanted: BTreeMap<Vec<u8>, Output>,
     empty_folders: Vec<Vec<u8>>,
-    record: BTreeMap<Vec<u8>, Written>,
+    record: FetchRecord,
     /// None of them keeps the other files from being fetched.
     problems: Vec<String>,
 }
@@ -117,26 +106,27 @@ impl FlowRun {
     pub fn fetch_with_codes(&self, overwrites: bool) -> Result<Notes> {
         let _lock = self.project.lock("fetch")?;
         self.check_is_last()?;
-        let place = self.project.state_file("fetched");
-        let record =
-            std::fs::read(&place).ok().and_then(|bytes| flow::decode(&bytes)).unwrap_or_default();
+        let Project { folder, flow, .. } = &self.project;
         let client = &self.cluster.with_umask();
         let mut fetch = Fetch {
             client,
-            folder: &self.project.folder,
+            folder,
             wanted: BTreeMap::new(),
             empty_folders: Vec::new(),
-            record,
+            record: fetch_record::read(folder, flow),
             problems: Vec::new(),
         };
         for step in self.run.steps.iter().filter(|step| !step.gets.is_empty()) {
             fetch.add_step(step)?;
         }
         let missing = fetch.missing(overwrites)?;
-        fetch.save(&place)?;
+        fetch_record::write(folder, flow, &fetch.record)?;
         let written = fetch.write(&missing);
-        fetch.record.retain(|path, _| fetch.folder.join(OsStr::from_bytes(path)).exists());
-        fetch.save(&place)?;
+        // A file that was in the way has an entry without any content.
+        fetch.record.retain(|path, written| {
+            !written.contents.is_empty() && folder.join(OsStr::from_bytes(path)).is_file()
+        });
+        fetch_record::write(folder, flow, &fetch.record)?;
         written?;
         if !fetch.problems.is_empty() {
             return Err(Error::failed(format!("{} files are not fetched: {}", fetch.problems.len(), first_few(fetch.problems)))
@@ -302,10 +292,5 @@ impl Fetch<'_> {
             );
         }
         Ok(())
-    }
-
-    fn save(&self, place: &Path) -> Result<()> {
-        node::keys::write_private(place, &flow::encode(&self.record))
-            .map_err(|error| Error::cannot(format!("write {}", place.display()), &error))
     }
 }

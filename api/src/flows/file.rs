@@ -17,6 +17,7 @@ const KEPT_RUNS: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct FlowSpec {
+    pub(super) name: String,
     /// Where its paths start. It is empty for the current folder.
     pub(super) folder: PathBuf,
     pub(super) kept_runs: usize,
@@ -49,7 +50,7 @@ impl FlowSpec {
         let shown = request.path.display().to_string();
         let content = read_text(&request.path, &shown)?;
         let file = parse_file(&content, &shown)?;
-        name_in(&file, &shown)?;
+        let name = name_in(&file, &shown)?;
         let spans = DeTable::parse(&content).map_err(|error| Error::invalid(error.to_string()))?;
         let keys_of = |table: Table, spans: Option<&DeTable<'_>>| {
             let mut lines = BTreeMap::new();
@@ -74,6 +75,7 @@ impl FlowSpec {
             ));
         }
         let mut flow = FlowSpec {
+            name,
             folder: folder_of(&request.path),
             kept_runs: top.count("keep-runs")?.map_or(KEPT_RUNS, |count| count as usize),
             variables: variables(&top, request)?,

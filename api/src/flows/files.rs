@@ -142,7 +142,7 @@ impl NamedFiles {
             )?;
         }
         let build_files = self.build_files();
-        if !build_files.is_empty() || steps.iter().any(|step| step.names_build_program) {
+        if !build_files.is_empty() || steps.iter().any(|step| step.needs_times) {
             for (cell, file) in cells().zip(&mut all) {
                 if let Cell::Local(path) = cell {
                     file.times = times::store(path, client)?;

@@ -9,6 +9,7 @@ use client::internal::Code;
 use node::placeholders::{Slot, fill, names, slots};
 use proto::flow::{INPUTS_FOLDER, InputKind, InputRule};
 
+use super::fetch_record::{self, FetchRecord};
 use super::file::FlowSpec;
 use super::rows;
 use super::spec::{StepSpec, tidy};
@@ -61,11 +62,12 @@ impl Graph {
     pub(super) fn of(mut flow: FlowSpec) -> Result<Graph> {
         let specs = std::mem::take(&mut flow.steps);
         let mut graph = Graph { flow, steps: Vec::new(), notes: Notes::default() };
+        let fetched = fetch_record::read(&graph.flow.folder, &graph.flow.name);
         for spec in specs {
             let mut step = graph.with_rows(spec)?;
             graph.add_inputs(&mut step)?;
             if step.spec.is_on {
-                graph.add_included(&mut step)?;
+                graph.add_included(&mut step, &fetched)?;
                 graph.check_placeholders(&step)?;
                 for text in step.spec.keys.list("get")? {
                     step.gets.push(
@@ -113,9 +115,8 @@ impl Graph {
             used,
             gets: Vec::new(),
             may_skip: false,
-            names_build_program: false,
+            needs_times: false,
         };
-        step.names_build_program = times::names_build_program(&step);
         let sources = Vec::from_iter(
             ["table", "each-line", "each-file", "rows"]
                 .into_iter()
@@ -404,7 +405,7 @@ impl Graph {
     }
 
     /// Adds the files of `include`, and the project's scripts that the command names.
-    fn add_included(&mut self, step: &mut Step) -> Result<()> {
+    fn add_included(&mut self, step: &mut Step, fetched: &FetchRecord) -> Result<()> {
         let is_inside = |path: &str| {
             let is_own = Path::new(path).starts_with(INPUTS_FOLDER)
                 || Path::new(path).starts_with("outputs");
@@ -415,20 +416,12 @@ impl Graph {
         let mut paths =
             BTreeSet::from_iter(step.spec.keys.list("include")?.iter().map(|path| tidy(path)));
         if let Some(path) = paths.iter().find(|path| !is_inside(path) || path.contains('{')) {
+            let path = if path.is_empty() { "." } else { path };
             return Err(step
                 .spec
                 .keys
                 .wrong("include", format!("{path:?} cannot keep its path in a task's folder"))
                 .with_hint("make it an input"));
-        }
-        for word in unseen::words_of(step).chain([step.spec.words[0].as_str()]) {
-            // Its content must count for reuse.
-            let on_path = unseen::script_on_path(&self.flow.folder, word);
-            paths.extend(
-                on_path
-                    .and_then(|path| path.to_str().map(String::from))
-                    .filter(|path| is_inside(path)),
-            );
         }
         for word in unseen::words_of(step) {
             let word = &fill(word, |name| self.flow.variables.get(name).cloned());
@@ -437,11 +430,17 @@ impl Graph {
             let local = self.flow.folder.join(&path);
             let is_script =
                 SCRIPT_ENDINGS.contains(&ending) || word.contains('/') && is_executable(&local);
-            let is_output = step.spec.all_outputs().any(|output| *output == path);
+            // A result of an earlier run is no script of the project.
+            let is_output = fetched.contains_key(path.as_bytes())
+                || step.spec.all_outputs().any(|output| Path::new(&path).starts_with(output));
             if is_script && is_inside(&path) && !is_output && local.is_file() {
                 paths.insert(path);
             }
         }
+        // Their content must count for reuse.
+        let on_path = unseen::scripts_on_path(step, &self.flow.folder, &paths);
+        let on_path = on_path.iter().filter_map(|path| path.to_str());
+        paths.extend(on_path.filter(|path| is_inside(path)).map(String::from));
         for path in paths.iter().filter(|path| {
             paths.iter().all(|other| other == *path || !Path::new(path).starts_with(other))
         }) {
@@ -453,6 +452,9 @@ impl Graph {
                 source: InputSource::File(path.clone()),
             });
         }
+        let scripts = paths.iter().cloned().chain(step.spec.keys.text("script")?);
+        step.needs_times = step.spec.keeps_times
+            || times::are_compared(step, scripts.map(|path| self.flow.folder.join(path)));
         self.notes.push(Code::UnseenFile, unseen::unsent_files(step, &self.flow.folder, &paths));
         Ok(())
     }

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use crate::flags::Submit;
 
 /// The keys that only a flow has, or that mean more there, with their JSON types.
-const OWN: [(&str, &str, &str); 26] = [
+const OWN: [(&str, &str, &str); 27] = [
     ("name", "string", "The step's name within this flow"),
     (
         "shell",
@@ -54,6 +54,11 @@ const OWN: [(&str, &str, &str); 26] = [
         "link-inputs",
         "boolean string",
         "Let a worker without root link to the inputs in place of copying them",
+    ),
+    (
+        "keep-times",
+        "boolean string",
+        "Give the project's files their modification times, which then count for reuse",
     ),
     ("reuse", "boolean string", "With false, the step runs every time"),
     ("script", "string", "Run this script, with command as its arguments"),

@@ -82,7 +82,7 @@ impl Planner<'_> {
         row: usize,
         mut name_of: impl FnMut(TaskRef) -> T,
     ) -> Result<Vec<Vec<Part<T>>>> {
-        let mut needs_times = step.names_build_program;
+        let mut needs_times = step.needs_times;
         let mut inputs = self.parts.of_task(step, row, &mut |text, _| {
             needs_times |= self.files.build_files.contains(text);
             Ok(self.files.by_text.get(text).cloned().unwrap_or_default())

@@ -110,7 +110,7 @@ impl Project {
     /// Returns the path of one of the flow's own files.
     #[must_use]
     pub fn state_file(&self, ending: &str) -> PathBuf {
-        self.folder.join(STATE_FOLDER).join(format!("{}.{ending}", self.flow))
+        state_file(&self.folder, &self.flow, ending)
     }
 
     /// Waits until no other process does that for this flow.
@@ -118,6 +118,10 @@ impl Project {
         let path = self.state_file(&format!("{action}.lock"));
         locked(&path).map_err(|error| Error::cannot(format!("lock {}", path.display()), &error))
     }
+}
+
+pub(super) fn state_file(folder: &Path, flow: &str, ending: &str) -> PathBuf {
+    folder.join(STATE_FOLDER).join(format!("{flow}.{ending}"))
 }
 
 fn locked(path: &Path) -> io::Result<File> {

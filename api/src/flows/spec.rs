@@ -44,6 +44,7 @@ pub(super) struct StepSpec {
     pub(super) is_temporary: bool,
     pub(super) reuses: bool,
     pub(super) links_inputs: bool,
+    pub(super) keeps_times: bool,
 }
 
 pub(super) fn check_name(name: &str) -> Result<()> {
@@ -175,6 +176,7 @@ impl StepSpec {
             is_temporary: keys.flag("temporary")?.unwrap_or(false),
             reuses: keys.flag("reuse")?.unwrap_or(true),
             links_inputs: keys.flag("link-inputs")?.unwrap_or(false),
+            keeps_times: keys.flag("keep-times")?.unwrap_or(false),
             keys,
         };
         // The streams are always kept.

@@ -29,8 +29,8 @@ pub(super) struct Step {
     pub(super) gets: Vec<Get>,
     /// True if it or a step before it may skip a row. Only then do its tasks have reports.
     pub(super) may_skip: bool,
-    /// See `times.rs`.
-    pub(super) names_build_program: bool,
+    /// True if its tasks get the times of the project's files even without a makefile.
+    pub(super) needs_times: bool,
 }
 
 #[derive(Debug)]

@@ -3,7 +3,6 @@
 //! Other tasks see one time for all inputs, so that `touch` or a new checkout runs none of them again.
 
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -15,24 +14,28 @@ use proto::limits::TREE_DEPTH;
 use proto::tree::ModificationTime;
 
 use super::step::Step;
-use super::unseen::words_of;
+use super::unseen::{text_of_script, words_of};
 use crate::error::Result;
 
-const BUILD_PROGRAMS: [&str; 3] = ["make", "gmake", "ninja"];
-const BUILD_FILES: [&str; 4] = ["Makefile", "makefile", "GNUmakefile", "build.ninja"];
+/// The programs that act on the times of files.
+const PROGRAMS: [&str; 6] = ["make", "gmake", "cmake", "ninja", "ninja-build", "rsync"];
 
-pub(super) fn names_build_program(step: &Step) -> bool {
-    let words = words_of(step).chain([step.spec.words[0].as_str()]);
-    let mut programs = words.filter_map(|word| word.rsplit('/').next());
-    programs.any(|program| BUILD_PROGRAMS.contains(&program))
+/// Returns true if a step's command, or one of these scripts, starts such a program.
+pub(super) fn are_compared(step: &Step, mut scripts: impl Iterator<Item = PathBuf>) -> bool {
+    let is_program = |word: &str| PROGRAMS.contains(&word.rsplit('/').next().unwrap_or(word));
+    // Elsewhere in a script, "make" is more often a word of a comment.
+    let starts_program = |script: PathBuf| {
+        let text = text_of_script(&script);
+        let commands = text.split(|letter| "\n;&|(`'\"".contains(letter));
+        commands.filter_map(|command| command.split_whitespace().next()).any(is_program)
+    };
+    words_of(step).chain([step.spec.words[0].as_str()]).any(is_program)
+        || scripts.any(starts_program)
 }
 
 /// Returns true for a makefile, and for a folder that has one.
 pub(super) fn has_build_file(path: &Path) -> bool {
-    let is_build_file = |file: &Path| {
-        BUILD_FILES.iter().any(|name| file.ends_with(name))
-            || file.extension() == Some(OsStr::new("mk"))
-    };
+    let is_build_file = |file: &Path| flow::is_build_file(file.as_os_str().as_bytes());
     is_build_file(path) || files_in(path).iter().any(|file| is_build_file(file))
 }
 

@@ -1,6 +1,7 @@
 //! Finds what a step's command expects, and would silently miss in a task's own folder.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -9,25 +10,71 @@ use node::text::first_few;
 use super::spec::tidy;
 use super::step::{Step, may_overlap};
 
+/// A larger file is not read as a script.
+const SCRIPT_BYTES: u64 = 1 << 20;
+
 /// Splits a command roughly as a shell would.
 pub(super) fn words_of(step: &Step) -> impl Iterator<Item = &str> {
-    let words = step.spec.words[1..].iter();
-    words.flat_map(|word| word.split(|letter| " \t\n;&|()<>'\"=`".contains(letter)))
+    step.spec.words[1..].iter().flat_map(|word| words_in(word))
 }
 
-/// Returns the script of the project that `PATH` finds for a word, by its path from the project's folder.
-pub(super) fn script_on_path(folder: &Path, word: &str) -> Option<PathBuf> {
-    if word.is_empty() || word.contains('/') {
-        return None;
+fn words_in(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|letter| " \t\r\n;&|()<>'\"=`".contains(letter))
+}
+
+/// Returns nothing for a folder, and for a file that is no script.
+pub(super) fn text_of_script(path: &Path) -> String {
+    let is_small = path.metadata().is_ok_and(|file| file.is_file() && file.len() <= SCRIPT_BYTES);
+    if is_small { fs::read_to_string(path).unwrap_or_default() } else { String::new() }
+}
+
+/// Returns the scripts of the project that `PATH` finds for a step's words, for those of its `scripts`, and for
+/// their own. A local task runs them where they are, so nothing fails if they are not sent.
+pub(super) fn scripts_on_path(
+    step: &Step,
+    folder: &Path,
+    scripts: &BTreeSet<String>,
+) -> BTreeSet<PathBuf> {
+    let mut unnamed = project_on_path(folder);
+    let mut found = BTreeSet::new();
+    if unnamed.is_empty() {
+        return found;
     }
-    let folders = std::env::var_os("PATH")?;
-    let found = std::env::split_paths(&folders)
-        .map(|on_path| on_path.join(word))
-        .find(|path| path.is_file())?;
-    let real = found.canonicalize().ok()?;
-    let inside = real.strip_prefix(Path::new(".").join(folder).canonicalize().ok()?).ok()?;
-    // Deeper ones belong to installed software, such as a venv.
-    (inside.iter().count() <= 2).then(|| inside.to_owned())
+    let mut texts = vec![step.spec.words.join(" ")];
+    texts.extend(scripts.iter().map(|script| text_of_script(&folder.join(script))));
+    while let Some(text) = texts.pop() {
+        // A script of Python imports the modules beside it.
+        let has_imports = text.contains("import ");
+        for word in words_in(&text) {
+            let module = has_imports.then(|| format!("{}.py", word.trim_end_matches(',')));
+            for name in module.as_deref().into_iter().chain([word]) {
+                if let Some(script) = unnamed.remove(OsStr::new(name)) {
+                    texts.push(text_of_script(&folder.join(&script)));
+                    found.insert(script);
+                }
+            }
+        }
+    }
+    found
+}
+
+/// Returns the files of the project that `PATH` finds, by their names, with their paths from its folder.
+fn project_on_path(folder: &Path) -> BTreeMap<OsString, PathBuf> {
+    let Ok(project) = Path::new(".").join(folder).canonicalize() else { return BTreeMap::new() };
+    let on_path =
+        Vec::from_iter(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
+    let own_script = |name: OsString| {
+        let found = on_path.iter().map(|folder| folder.join(&name)).find(|path| path.is_file())?;
+        let inside = found.canonicalize().ok()?.strip_prefix(&project).ok()?.to_owned();
+        // Deeper ones belong to installed software, such as a venv.
+        (inside.iter().count() <= 2).then_some((name, inside))
+    };
+    // An empty part of `PATH` means the current folder.
+    let folders =
+        on_path.iter().filter_map(|folder| Path::new(".").join(folder).canonicalize().ok());
+    let entries =
+        folders.filter(|folder| folder.starts_with(&project)).flat_map(fs::read_dir).flatten();
+    entries.flatten().filter_map(|entry| own_script(entry.file_name())).collect()
 }
 
 /// Returns a note on the project's files that the command names, and that are neither `included` nor its own.
@@ -49,7 +96,9 @@ pub(super) fn unsent_files(
         // A word without a dot or a slash is more often a subcommand.
         None => path.contains(['.', '/']) && folder.join(path).is_file(),
     };
-    let paths = words_of(step).filter(|word| !word.starts_with('/')).map(tidy);
+    // After a `cd`, a relative path means another file.
+    let words = words_of(step).take_while(|word| *word != "cd");
+    let paths = words.filter(|word| !word.starts_with('/')).map(tidy);
     let missed = Vec::from_iter(paths.filter(|path| exists(path) && !is_own(path)));
     (!missed.is_empty()).then(|| {
         format!(

@@ -180,8 +180,8 @@ impl Record {
             let path = Path::new(OsStr::from_bytes(path));
             let short = path.strip_prefix(&self.here).unwrap_or(path);
             let is_wanted = is_wanted(path) || is_wanted(short);
-            left.extend((!is_wanted && path.exists()).then(|| short.display().to_string()));
-            is_wanted || path.exists()
+            left.extend((!is_wanted && path.is_file()).then(|| short.display().to_string()));
+            is_wanted || path.is_file()
         });
         self.sources.job_by_path.retain(|path, _| self.contents.files.contains_key(path));
         self.sources.mode_by_path.retain(|path, _| self.contents.files.contains_key(path));

@@ -106,6 +106,17 @@ impl StepResult {
             .collect()
     }
 
+    /// Returns the times of a match's files that the task has reported, by their paths inside it.
+    #[must_use]
+    pub fn times_of(&self, found: &OutputMatch) -> flow::TimesByPath {
+        let with_time = |output: &Output| {
+            let path = node::text::tidy_path(&[b".", &found.path[..], &output.name].join(&b'/'));
+            Some((output.name.clone(), *self.report.times.get(&path)?))
+        };
+        let outputs = found.outputs.iter().filter(|_| !self.report.times.is_empty());
+        outputs.filter_map(with_time).collect()
+    }
+
     /// An empty stream is not stored.
     fn stream(&self, name: &str) -> OutputMatch {
         let stored = self.outputs.iter().find(|output| output_path(output) == name.as_bytes());

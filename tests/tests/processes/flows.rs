@@ -49,6 +49,60 @@ fn inputs_are_real_files_and_folders_and_no_part_of_a_checkpoint() {
 }
 
 #[test]
+fn an_included_file_that_a_task_changes_is_its_output_and_fails_its_save() {
+    let script = r#"mkdir lib; seq 99999 | tee conf.txt same.txt >lib/a
+        keys=('include = ["lib", "conf.txt", "same.txt"]' 'output = "*.txt"')
+        step named 'sed -i 2,\$d conf.txt; gzip same.txt' "${keys[0]}" 'output = "conf.txt"' 'get = "out/named"'
+        step replaced 'echo 2 >new; mv -f new conf.txt' "${keys[@]}" 'get = "out/replaced/"'
+        step writable 'echo 3 >conf.txt' "${keys[@]}" 'writable-inputs = true' 'get = "out/writable/"'
+        step save 'sed -i 1d conf.txt; remuda checkpoint 2>&1 | grep -o "changed conf.txt" || true' \
+            "${keys[0]}" 'checkpoint = "0s"' 'get = "stdout=out/save"'
+        flow; grep -r . out | sort"#;
+    for way in ["auto", "materialise"] {
+        Cluster::start(&["--masters=1", "--storage=1", "--workers=1", "--inputs", way]).prints(
+            &format!("{FUNCTIONS}{script}"),
+            "out/named:1\nout/replaced/conf.txt:2\nout/save:changed conf.txt\nout/writable/conf.txt:3\n",
+        );
+    }
+}
+
+#[test]
+fn folders_differ_in_time_and_a_step_can_ask_for_the_projects_times() {
+    prints(
+        r#"touch -d @1000 old; step make 'mkdir d; echo {n} >d/conf' 'param = "n=1,2"' 'output = "d"'
+        step merge 'mkdir w; for d in {inputs:d}; do rsync -a $d/ w/; done; cat w/conf' 'input = "job:make/d"' 'get = "stdout=got/1"'
+        step ask 'stat -c %Y old' 'include = "old"' 'keep-times = true' 'get = "stdout=got/2"'
+        flow; cat got/*"#,
+        "2\n1000\n",
+    );
+}
+
+#[test]
+fn a_fetched_script_is_no_input_and_a_refused_file_no_leftover() {
+    prints(
+        r#"begin 'vars = { v = 1 }'
+        step write '[ -e m.py ] || echo {var:v} >m.py' 'output = "*.py"' 'get = "*.py=./"'
+        flow; flow --set v=2; cat m.py
+        echo mine >own; begin; step a 'echo 1' 'get = "stdout=own"'; flow
+        begin; step a 'echo 1' 'get = "stdout=other"'; flow; grep -o 'now: .*' said"#,
+        "2\nexit 1\nnow: m.py\n",
+    );
+}
+
+#[test]
+fn make_sees_the_times_of_an_earlier_steps_tree_also_from_a_script() {
+    prints(
+        r#"printf 'out: in\n\tcp in out\n' >rules; echo 'cd $1; make -sf rules; cat out' >build.sh
+        echo old >out; touch -d 2020-01-01 out; echo new >in
+        step script 'bash build.sh .' 'include = ["rules", "in", "out"]' 'writable-inputs = true' 'get = "stdout=got/1"'
+        step patch 'mkdir t; cp rules t/Makefile; echo old >t/out; sleep 0.1; echo patched >t/in' 'include = "rules"' 'output = "t"'
+        step build 'cd {input:t}; $(echo ekam | rev) -s; cat out' 'input = "job:patch/t"' 'writable-inputs = true' 'get = "stdout=got/2"'
+        flow; cat got/*"#,
+        "new\npatched\n",
+    );
+}
+
+#[test]
 fn make_sees_which_file_of_the_project_is_newer_and_other_steps_ignore_times() {
     let script = r#"mkdir lib; printf 'out: in\n\tcp in out\n' >lib/Makefile; echo 'make -sC $1; head -1 $1/out' >build.sh
         { echo new; seq 99999; } >lib/in; echo old >lib/out; touch -d '+1 day' lib/in; touch -d '+23 hours' lib/out
@@ -336,7 +390,7 @@ fn what_a_task_would_miss_of_the_project_is_named_and_its_tools_count() {
         echo a | tee ids.txt x.bam >/dev/null; touch -d 2020-01-01 x.bam.bai
         step count 'echo $(wc -l <ids.txt) >n.txt; : tool' 'input = "x.bam"'
         flow; grep -o -e 'do not see ids.txt:' -e 'x.bam.bai$' said | sort
-        echo 'echo 2' >>bin/tool; new
+        echo 'inner' >>bin/tool; echo 'import lib' >bin/inner; touch bin/lib.py; flow; echo 'a = 1' >bin/lib.py; new
         begin; step each 'echo {}' 'each-file = "*.txt"'; flow"#,
         "do not see ids.txt:\nx.bam.bai\ncount: 1 to run\nexit 2\n",
     );

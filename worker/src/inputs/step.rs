@@ -33,7 +33,7 @@ pub(crate) struct InputFile {
     pub(crate) folder: String,
     pub(crate) file: OutputMatch,
     pub(crate) indexes: Vec<OutputMatch>,
-    /// The times that its files have in the project, by their paths inside it. Most inputs have none.
+    /// The times of its files, by their paths inside it. Only the inputs of a build have any.
     pub(crate) times: TimesByPath,
 }
 
@@ -281,6 +281,7 @@ impl Search<'_> {
         let has_several = matches.len() > 1;
         for mut file in matches {
             let indexes = result.indexes_of(&file);
+            let times = result.times_of(&file);
             let mut folder = folder.clone();
             if file.path.is_empty() {
                 file.path = self.rule.name.clone().into_bytes();
@@ -290,7 +291,7 @@ impl Search<'_> {
                 // They may have equal names in different folders.
                 folder = format!("{folder}/{above}");
             }
-            self.files.push(InputFile { folder, file, indexes, times: TimesByPath::new() });
+            self.files.push(InputFile { folder, file, indexes, times });
         }
     }
 

@@ -115,7 +115,9 @@ impl CommandRuntime {
         let context = &self.context;
         let mut setup =
             Setup::make(context, task, folder, prepared, stage, &mut self.startup, cancel)?;
-        listed.set_input_names(&folder.read_only_inputs);
+        if !task.spec.description.writable_inputs {
+            listed.set_input_names(folder.step_inputs.names());
+        }
         listed.is_at(RunningStage::Executed);
         let mut notes = std::mem::take(&mut setup.notes);
         let old = || stage.sources.old.clone().unwrap_or_default();

@@ -3,11 +3,11 @@
 //! While the task runs, the folder is below `tasks` in the data folder. Afterwards it is reused for
 //! the next task if it can be put back as it was. Otherwise it is removed, or moved to `kept` next to `tasks`.
 
-use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use client::internal::{Code, write_notice};
 use proto::description::Start;
@@ -18,6 +18,7 @@ use super::baseline::{FOR_INPUTS, FolderBaseline, FolderChange};
 use super::copy::give;
 use super::folder_names::name_of;
 use super::removal::{PRIVATE, remove_folder};
+use super::shown_inputs::ShownInputs;
 use super::streams::{MASKED, Stream};
 use super::task::Task;
 use crate::disk_space::{DiskUse, FoundCache};
@@ -59,8 +60,8 @@ pub(super) struct TaskFolder {
     pub(super) has_given_stream: bool,
     /// True if the task may save checkpoints. The folder then serves no other task.
     pub(super) has_checkpoints: bool,
-    /// The entries of the scratch folder that are not the task's own files, but the inputs of a flow.
-    pub(super) read_only_inputs: BTreeSet<Vec<u8>>,
+    /// The inputs that the task of a flow has in its scratch folder.
+    pub(super) step_inputs: Arc<ShownInputs>,
     /// The state of the folder when it was created.
     untouched: FolderBaseline,
 }
@@ -123,15 +124,9 @@ impl TaskFolder {
             has_notice: false,
             has_given_stream: false,
             has_checkpoints: false,
-            read_only_inputs: BTreeSet::new(),
+            step_inputs: Arc::default(),
             untouched,
         })
-    }
-
-    /// Returns true for the path of one of the [`TaskFolder::read_only_inputs`].
-    pub(super) fn is_read_only_input(&self, path: &Path) -> bool {
-        let name = path.strip_prefix(self.scratch());
-        name.is_ok_and(|name| self.read_only_inputs.contains(name.as_os_str().as_encoded_bytes()))
     }
 
     /// Adds an empty file that the task may write, and returns its path.
@@ -165,7 +160,7 @@ impl TaskFolder {
             Ok(()) => {
                 self.path = path;
                 self.secrets = Secrets::default();
-                self.read_only_inputs.clear();
+                self.step_inputs = Arc::default();
                 Ok(self)
             }
             Err(error) => {

@@ -18,9 +18,10 @@ use std::sync::Arc;
 use node::keys::holds_keys_with;
 use node::pattern::Pattern;
 use proto::description::PATH_BYTES;
-use proto::flow;
+use proto::flow::{self, TimesByPath};
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
 use proto::mirror::MirrorReport;
+use proto::tree::ModificationTime;
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
 
 use super::cancel::Cancel;
@@ -28,6 +29,7 @@ use super::folder::{OUTPUTS, TaskFolder};
 use super::inside::{open_inside, open_root};
 use super::leftovers::Leftovers;
 use super::mirror::Mirror;
+use super::shown_inputs::ShownInputs;
 use super::stamp::Stamp;
 use super::step::StepTask;
 
@@ -113,22 +115,6 @@ struct Visit {
     links: Vec<PathBuf>,
 }
 
-/// The read-only inputs in the scratch folder of a flow's task. Outputs come from their originals, since the
-/// task could have put other files in their place.
-#[derive(Debug)]
-struct ShownInputs {
-    names: BTreeSet<Vec<u8>>,
-    scratch: PathBuf,
-    originals: PathBuf,
-}
-
-impl ShownInputs {
-    fn original_of(&self, path: &Path) -> Option<PathBuf> {
-        let inside = path.strip_prefix(&self.scratch).ok()?;
-        self.names.contains(inside.iter().next()?.as_bytes()).then(|| self.originals.join(inside))
-    }
-}
-
 /// The outputs of one task.
 #[derive(Debug)]
 pub(super) struct Listing<'a> {
@@ -148,7 +134,9 @@ pub(super) struct Listing<'a> {
     is_in_scratch: bool,
     /// For the task of a flow, the names of its inputs. Only a pattern that begins with one looks there.
     given_names: Option<BTreeSet<Vec<u8>>>,
-    shown_inputs: Option<ShownInputs>,
+    step_inputs: Arc<ShownInputs>,
+    /// For the task of a flow, the times of its files.
+    times: TimesByPath,
     followed_folders: usize,
     cancel: &'a Cancel,
 }
@@ -176,12 +164,9 @@ impl<'a> Listing<'a> {
             patterns: sources.patterns.iter().map(|text| (Pattern::new(text), false)).collect(),
             own: own.chain(sources.inputs.iter().map(|path| (path.clone(), true))).collect(),
             is_in_scratch: sources.start.is_none(),
-            given_names: sources.step.as_ref().map(|step| step.given_names.clone()),
-            shown_inputs: sources.step.as_ref().map(|step| ShownInputs {
-                names: folder.read_only_inputs.clone(),
-                scratch: folder.scratch(),
-                originals: step.root.clone(),
-            }),
+            given_names: sources.step.as_ref().map(|_| folder.step_inputs.hidden_names()),
+            step_inputs: Arc::clone(&folder.step_inputs),
+            times: TimesByPath::new(),
             followed_folders: 0,
             cancel,
         };
@@ -203,8 +188,12 @@ impl<'a> Listing<'a> {
             // No file of the task may pass for the report.
             let has_namesake =
                 listing.listed.iter().any(|output| output.name == flow::REPORT_OUTPUT.as_bytes());
-            if step.report != flow::Report::default() || has_namesake {
-                listing.add_report(flow::REPORT_OUTPUT, &flow::encode(&step.report), folder)?;
+            let mut report = step.report.clone();
+            if step.has_times || listing.times.keys().any(|path| flow::is_build_file(path)) {
+                report.times = std::mem::take(&mut listing.times);
+            }
+            if report != flow::Report::default() || has_namesake {
+                listing.add_report(flow::REPORT_OUTPUT, &flow::encode(&report), folder)?;
             }
         }
         listing.separate_names();
@@ -233,6 +222,11 @@ impl<'a> Listing<'a> {
 
     fn push(&mut self, name: Vec<u8>, found: &Stat, kind: Kind) {
         self.stamps.extend(self.takes_stamps.then(|| (name.clone(), Stamp::of(found))));
+        if self.given_names.is_some() && matches!(kind, Kind::File(..)) {
+            let nanoseconds = found.st_mtime_nsec as u32;
+            self.times
+                .insert(name.clone(), ModificationTime { seconds: found.st_mtime, nanoseconds });
+        }
         self.listed.push(Listed { name, mode: permissions(found.st_mode), kind });
     }
 
@@ -328,11 +322,10 @@ impl<'a> Listing<'a> {
                 kept_above,
                 links: visit.links.clone(),
             };
-            let added = match self.shown_inputs.as_ref() {
-                Some(inputs) if visit.path.is_empty() && inputs.names.contains(part) => {
-                    self.add_input(&inputs.originals.clone(), part, inner, open)
-                }
-                _ => self.add(folder.as_fd(), part, inner, open),
+            let mounted = self.step_inputs.source_of_mount(part).filter(|_| visit.path.is_empty());
+            let added = match mounted.map(Path::to_owned) {
+                Some(originals) => self.add_input(&originals, part, inner, open),
+                None => self.add(folder.as_fd(), part, inner, open),
             };
             added.or_else(|error| self.record_unreadable(&name, error))?;
         }
@@ -431,8 +424,7 @@ impl<'a> Listing<'a> {
     fn follow(&mut self, link: &Visit, open: &mut Vec<Visit>) -> io::Result<bool> {
         let at = self.roots[link.root].path.join(OsStr::from_bytes(&link.path));
         let Ok(target) = at.canonicalize() else { return Ok(false) };
-        let original = self.shown_inputs.as_ref().and_then(|inputs| inputs.original_of(&target));
-        let target = original.unwrap_or(target);
+        let target = self.step_inputs.original_of(&target).unwrap_or(target);
         let links: Vec<PathBuf> = link.links.iter().cloned().chain([at]).collect();
         let is_circle = links.iter().any(|link| link.starts_with(&target));
         let own = self.own.iter().find(|(path, _)| target.starts_with(path)).cloned();

@@ -174,7 +174,7 @@ impl RebuiltTask<'_> {
     pub fn keep_files(&self, to: &Path) -> io::Result<()> {
         let Invocation { task, folder, start, .. } = self.invocation;
         for entry in fs::read_dir(folder.scratch())?.collect::<io::Result<Vec<_>>>()? {
-            if !folder.is_read_only_input(&entry.path()) {
+            if !folder.step_inputs.is_untouched(&entry.path()) {
                 fs::rename(entry.path(), to.join(entry.file_name()))?;
             }
         }

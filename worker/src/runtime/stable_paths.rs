@@ -79,7 +79,7 @@ impl StablePaths {
         let mut open = vec![(folder.scratch(), 0), (folder.work(), 0)];
         while let Some((path, depth)) = open.pop() {
             let Ok(state) = path.symlink_metadata() else { continue };
-            if state.is_dir() && depth < TREE_DEPTH && !folder.is_read_only_input(&path) {
+            if state.is_dir() && depth < TREE_DEPTH && !folder.step_inputs.is_untouched(&path) {
                 let entries = fs::read_dir(&path).into_iter().flatten().flatten();
                 open.extend(entries.map(|entry| (entry.path(), depth + 1)));
             } else if state.is_symlink()

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use node::clock::{Clock, time_of_day};
 use proto::description::{PlaceholderValues, STDIN_INPUT, Start, WORKDIR_INPUT};
@@ -79,8 +80,9 @@ impl Stage {
         cancel: &Cancel,
     ) -> Result<(), RunError> {
         let Some(step) = &self.sources.step else { return Ok(()) };
-        step.show(folder, spec.description.writable_inputs, &mut self.mounts, cancel)
-            .map_err(RunError::of_copying)
+        let shown = step.show(folder, spec.description.writable_inputs, &mut self.mounts, cancel);
+        folder.step_inputs = Arc::new(shown.map_err(RunError::of_copying)?);
+        Ok(())
     }
 
     /// Puts the task's values into the patterns of its outputs.

@@ -18,13 +18,14 @@ use proto::limits::ARGUMENT_BYTES;
 use proto::segment::Output;
 use proto::status::{Cause, OutputKind};
 use proto::time::Duration;
-use proto::tree::ModificationTime;
 
 use super::cancel::Cancel;
 use super::folder::TaskFolder;
 use super::input_mounts::InputMounts;
+use super::shown_inputs::ShownInputs;
 use super::step_folder::{self, Form};
 use super::step_layout::lay_out;
+use super::step_times;
 use crate::inputs::dates::{Dates, time_ago};
 use crate::inputs::step::{FoundInputs, StepInputs, invalid};
 use crate::inputs::{InputError, Inputs, Shown, missing};
@@ -40,11 +41,15 @@ pub(super) struct StepTask {
     /// The values of its placeholders.
     values: BTreeMap<String, Vec<Vec<u8>>>,
     files: Vec<Output>,
-    /// The times that some of those have in the project.
+    /// The times of those that a build may need.
     times: TimesByPath,
+    /// True if it has got such times. Its outputs then keep theirs.
+    pub(super) has_times: bool,
+    /// The paths of its inputs that are folders.
+    folders: Vec<Vec<u8>>,
     /// The names in the working folder under which it sees those.
-    pub(super) given_names: BTreeSet<Vec<u8>>,
-    /// The folder that really holds them.
+    given_names: BTreeSet<Vec<u8>>,
+    /// The folder in which they are mounted, or to which they are fetched.
     pub(super) root: PathBuf,
 }
 
@@ -93,7 +98,9 @@ impl StepTask {
             layout.outputs.iter().filter_map(|file| file.name.split(|byte| *byte == b'/').next());
         found.given_names = first_parts.map(<[u8]>::to_vec).collect();
         found.files = layout.outputs;
+        found.has_times = !layout.times.is_empty();
         found.times = layout.times;
+        found.folders = layout.folders;
         Ok(found)
     }
 
@@ -119,7 +126,11 @@ impl StepTask {
     ) -> Result<Option<Shown>, InputError> {
         // The clock of files lags a little.
         let time = dates.latest.unwrap_or_else(|| time_ago(Duration::from_secs(1)));
-        let times = moved_before(std::mem::take(&mut self.times), time);
+        let times = if self.has_times {
+            step_times::moved_before(std::mem::take(&mut self.times), time)
+        } else {
+            step_times::by_folder(&self.folders, &self.files, time)
+        };
         let selection = Selection::of_outputs(std::mem::take(&mut self.files), times.clone());
         if selection.stored_files().next().is_some()
             && let Some(mounted) = inputs.show_alone(&selection, time)?
@@ -131,7 +142,6 @@ impl StepTask {
         self.root = folder.path().join("step");
         fs::create_dir(&self.root).map_err(trouble)?;
         selection.write(client, &self.root).map_err(|error| missing("an input", &error))?;
-        fs::set_permissions(&self.root, Permissions::from_mode(0o555)).map_err(trouble)?;
         // Programs distrust an index that is older than its file, so all get one time.
         Dates { latest: Some(time) }.backdate(&self.root).map_err(trouble)?;
         for (path, time) in times {
@@ -141,29 +151,20 @@ impl StepTask {
         Ok(None)
     }
 
-    /// Makes its files appear in the working folder, unless a checkpoint has brought them.
+    /// Makes its files appear in the working folder.
     pub(super) fn show(
         &self,
-        folder: &mut TaskFolder,
+        folder: &TaskFolder,
         is_writable: bool,
         mounts: &mut InputMounts,
         cancel: &Cancel,
-    ) -> io::Result<()> {
+    ) -> io::Result<ShownInputs> {
         let form = match (is_writable, self.rules.links_inputs) {
             (true, _) => Form::Writable,
             (false, true) => Form::Linked,
             (false, false) => Form::ReadOnly,
         };
-        if !is_writable {
-            folder.read_only_inputs.clone_from(&self.given_names);
-        }
-        for name in self.given_names.iter().map(|name| OsStr::from_bytes(name)) {
-            let at = folder.scratch().join(name);
-            if at.symlink_metadata().is_err() {
-                step_folder::show(&self.root.join(name), &at, form, folder, mounts, cancel)?;
-            }
-        }
-        Ok(())
+        step_folder::show(&self.root, &self.given_names, form, folder, mounts, cancel)
     }
 
     pub(super) fn arguments(
@@ -218,12 +219,4 @@ impl StepTask {
         });
         self.report.outcome = Outcome::Skipped { reason };
     }
-}
-
-/// Returns times in the same order that are all earlier than `latest`. The client's clock may be ahead.
-fn moved_before(mut times: TimesByPath, latest: ModificationTime) -> TimesByPath {
-    let newest = times.values().map(|time| time.seconds).max().unwrap_or(i64::MIN);
-    let excess = newest.saturating_sub(latest.seconds - 1).max(0);
-    times.values_mut().for_each(|time| time.seconds = time.seconds.saturating_sub(excess));
-    times
 }

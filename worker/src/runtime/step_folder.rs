@@ -2,15 +2,19 @@
 //!
 //! They are real files and folders there, because `find`, `tar` and `cp -r` follow no link.
 
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
 use super::cancel::Cancel;
-use super::copy::{OWN_FOLDER, copy, copy_times};
+use super::copy::{OWN_FOLDER, copy, copy_attributes, copy_times, give};
 use super::folder::TaskFolder;
 use super::input_mounts::InputMounts;
+use super::shown_inputs::{ShownInputs, paths_below};
 
 /// The name under which a copy is made in the task's folder. Another task of the same user could plant
 /// links in the working folder.
@@ -21,61 +25,67 @@ const READABLE_FOLDER: u32 = 0o555;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     Writable,
-    /// A second mount of a mounted input if the worker can make one, and otherwise a copy.
+    /// A second mount of a mounted folder if the worker can make one, and otherwise a copy.
     ReadOnly,
     /// The same with a link in place of the copy of a mounted input.
     Linked,
 }
 
-/// Shows the file or folder `input` at the free path `at`.
+/// Shows the entries `names` of the folder `originals`, unless a checkpoint has brought them.
 pub(super) fn show(
-    input: &Path,
-    at: &Path,
+    originals: &Path,
+    names: &BTreeSet<Vec<u8>>,
     form: Form,
     folder: &TaskFolder,
     mounts: &mut InputMounts,
     cancel: &Cancel,
-) -> io::Result<()> {
-    let unfinished = folder.path().join(UNFINISHED);
-    if form == Form::Writable {
-        copy(input, &unfinished, folder.user(), cancel)?;
-        copy_times(input, &unfinished)?;
-        return fs::rename(unfinished, at);
+) -> io::Result<ShownInputs> {
+    let mut shown = ShownInputs::new(originals.to_owned(), folder.scratch());
+    for name in names {
+        let original = originals.join(OsStr::from_bytes(name));
+        let at = folder.scratch().join(OsStr::from_bytes(name));
+        if at.symlink_metadata().is_ok() {
+            continue;
+        }
+        if form != Form::Writable && mounts.show_folder(&original, &at)? {
+            shown.add_mount(name);
+        } else {
+            place(&original, &at, form, folder, cancel)?;
+            shown.add_entries(name)?;
+        }
     }
-    if mounts.show_folder(input, at)? {
-        return Ok(());
-    }
-    let is_mounted = input.symlink_metadata()?.dev() != folder.path().metadata()?.dev();
-    if form == Form::Linked && is_mounted {
-        return symlink(input, at);
-    }
-    copy_read_only(input, &unfinished, cancel)?;
-    move_read_only(&unfinished, at)
+    Ok(shown)
 }
 
-/// Files on the same disk get hard links.
-fn copy_read_only(from: &Path, to: &Path, cancel: &Cancel) -> io::Result<()> {
-    if cancel.is_cancelled() {
-        return Err(io::ErrorKind::Interrupted.into());
-    }
-    let found = from.symlink_metadata()?;
-    if found.is_symlink() {
-        return symlink(fs::read_link(from)?, to);
-    }
-    if found.is_dir() {
-        fs::create_dir(to)?;
-        for entry in fs::read_dir(from)? {
-            let name = entry?.file_name();
-            copy_read_only(&from.join(&name), &to.join(&name), cancel)?;
+/// Puts a copy of `original`, a link to it, or the fetched original itself at the free path `at`.
+fn place(
+    original: &Path,
+    at: &Path,
+    form: Form,
+    folder: &TaskFolder,
+    cancel: &Cancel,
+) -> io::Result<()> {
+    let unfinished = folder.path().join(UNFINISHED);
+    let is_fetched = original.starts_with(folder.path());
+    match form {
+        Form::Writable => {
+            copy(original, &unfinished, folder.user(), cancel)?;
+            copy_times(original, &unfinished)?;
+            fs::rename(unfinished, at)
         }
-    } else if fs::hard_link(from, to).is_ok() {
-        return Ok(());
-    } else {
-        fs::copy(from, to)?;
+        _ if is_fetched => {
+            for path in paths_below(original.to_owned())? {
+                give(&path, folder.user())?;
+            }
+            move_read_only(original, at)
+        }
+        Form::Linked => symlink(original, at),
+        Form::ReadOnly => {
+            copy(original, &unfinished, folder.user(), cancel)?;
+            copy_attributes(original, &unfinished)?;
+            move_read_only(&unfinished, at)
+        }
     }
-    let made = File::open(to)?;
-    made.set_modified(found.modified()?)?;
-    made.set_permissions(found.permissions())
 }
 
 /// Only root can move a read-only folder into another one.

@@ -15,8 +15,10 @@ pub(super) struct StepLayout {
     pub(super) outputs: Vec<Output>,
     /// The paths of each input.
     pub(super) paths: Vec<Vec<Vec<u8>>>,
-    /// The files that have times from the project.
+    /// The files that have times of their own.
     pub(super) times: TimesByPath,
+    /// The paths of the inputs that are folders, in their order.
+    pub(super) folders: Vec<Vec<u8>>,
 }
 
 /// A file or folder at its path.
@@ -70,6 +72,7 @@ fn place(
     let mut clashing = BTreeSet::new();
     let mut paths = vec![Vec::new(); rules.len()];
     let mut times = TimesByPath::new();
+    let mut folders = Vec::new();
     for (input, InputFile { folder, file, times: own_times, .. }) in all() {
         let path = path_of(input, folder, file);
         if !own_times.is_empty() {
@@ -79,6 +82,9 @@ fn place(
                 files.filter_map(|(old, new)| Some((new.name, *own_times.get(&old.name)?))),
             );
         }
+        folders.extend(
+            file.outputs.iter().any(|output| !output.name.is_empty()).then(|| path.clone()),
+        );
         paths[input].push(path.clone());
         if let Some(other) = placed.insert(path, Placed { input, file }) {
             clashing.extend([input, other.input]);
@@ -92,8 +98,8 @@ fn place(
     }
     let mut outputs = Vec::new();
     for (path, Placed { input, file }) in &placed {
-        let mut folders = (0..path.len()).filter(|end| path[*end] == b'/');
-        if let Some(other) = folders.find_map(|end| placed.get(&path[..end])) {
+        let mut above = (0..path.len()).filter(|end| path[*end] == b'/');
+        if let Some(other) = above.find_map(|end| placed.get(&path[..end])) {
             clashing.extend([*input, other.input]);
         }
         if file.outputs.is_empty() {
@@ -109,5 +115,9 @@ fn place(
         outputs.extend(file.moved_to(path));
     }
     outputs.sort_by(|one, other| one.name.cmp(&other.name));
-    if clashing.is_empty() { Ok(StepLayout { outputs, paths, times }) } else { Err(clashing) }
+    if clashing.is_empty() {
+        Ok(StepLayout { outputs, paths, times, folders })
+    } else {
+        Err(clashing)
+    }
 }

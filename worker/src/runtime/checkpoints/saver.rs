@@ -29,8 +29,7 @@ use crate::checkpoint::by_short_path;
 use crate::runtime::cancel::Cancel;
 use crate::runtime::context::RuntimeContext;
 use crate::runtime::copy::give;
-use crate::runtime::folder::{SCRATCH, TaskFolder};
-use crate::runtime::listing::below;
+use crate::runtime::folder::TaskFolder;
 use crate::runtime::stamp::Stamp;
 use crate::runtime::task::Task;
 
@@ -108,11 +107,7 @@ impl Saver {
                 secrets: folder.secrets.clone(),
                 surroundings: resumed.surroundings,
                 inputs_time: resumed.inputs_time,
-                left_out: folder
-                    .read_only_inputs
-                    .iter()
-                    .map(|name| below(SCRATCH.as_bytes(), name))
-                    .collect(),
+                inputs: Arc::clone(&folder.step_inputs),
                 old,
             },
             record: resumed.record,

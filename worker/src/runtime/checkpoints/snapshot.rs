@@ -9,6 +9,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use client::logic::transfer::PutReport;
 use client::{Client, ClientError, PendingResult};
@@ -21,9 +22,10 @@ use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat
 
 use super::layout::{BEFORE, FACTS, FOLDERS, Facts, Surroundings, saved_target};
 use crate::inputs::is_outage;
-use crate::runtime::folder::WORK;
+use crate::runtime::folder::{SCRATCH, WORK};
 use crate::runtime::inside::{open_inside, open_root};
 use crate::runtime::listing::{STREAMS, below, shown};
+use crate::runtime::shown_inputs::ShownInputs;
 use crate::runtime::stamp::Stamp;
 use crate::runtime::streams::copy_streams;
 use crate::secrets::Secrets;
@@ -42,8 +44,8 @@ pub(super) struct TaskFiles {
     pub(super) secrets: Secrets,
     pub(super) surroundings: Surroundings,
     pub(super) inputs_time: ModificationTime,
-    /// The paths that each attempt gets anew.
-    pub(super) left_out: BTreeSet<Vec<u8>>,
+    /// Each attempt gets these anew, so they are not saved.
+    pub(super) inputs: Arc<ShownInputs>,
     /// With `--only-changed`, the matches of the patterns that no earlier attempt has changed.
     pub(super) old: BTreeMap<Vec<u8>, Stamp>,
 }
@@ -102,11 +104,19 @@ impl TaskFiles {
     }
 
     fn walk(&self, visit: Visit<'_>) -> io::Result<Vec<Entry>> {
+        let names = self.inputs.names();
+        if let Some(name) = names.iter().find(|name| self.inputs.is_changed(name)) {
+            return Err(io::Error::other(format!(
+                "the task has changed {}, and a checkpoint has no inputs: change a copy of it",
+                shown(name)
+            )));
+        }
+        let left_out = names.iter().map(|name| below(SCRATCH.as_bytes(), name)).collect();
         let root = open_root(&self.folder)?;
         let present = FOLDERS.into_iter().filter(|name| self.folder.join(name).exists());
         present
             .filter_map(|name| {
-                entry_of(root.as_fd(), b"", name.as_bytes(), &self.left_out, visit).transpose()
+                entry_of(root.as_fd(), b"", name.as_bytes(), &left_out, visit).transpose()
             })
             .collect()
     }
