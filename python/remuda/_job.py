@@ -11,6 +11,7 @@ import math
 import operator
 import os
 import sys
+import threading
 import time
 import uuid
 from collections.abc import AsyncIterator, Generator, Iterator, Sequence
@@ -47,6 +48,9 @@ class JobClient(Protocol):
 
 # The position of the first item, its decoder, its task, and the entries of consecutive items.
 Chunk = tuple[int, Decoder, int, list[Entry]]
+
+# Several threads may read a job whose results need a check.
+_checking = threading.Lock()
 
 # A wait looks at its timeout this often, in seconds.
 _TICK = 0.2
@@ -130,7 +134,7 @@ class Job(Generic[T]):
         self._has_told_all = False
         # The items that this run has reused by taking an equal job. The cluster does not mark those.
         self._taken: list[tuple[int, int]] = []
-        # Set if this run has taken up running calls. After the end, it describes the stale results.
+        # Set if this run has taken up running calls. It says if a result so far is stale.
         self._find_stale: Callable[[], str] | None = None
         self._stale = ""
         self._may_wait = True
@@ -167,7 +171,7 @@ class Job(Generic[T]):
 
     def _tell_notices(self, only_at_end: bool = False) -> None:
         """Warns once of what workers have said about the tasks. Raises if results are stale."""
-        self._refuse_stale(only_at_end)
+        self._refuse_stale()
         if not self._parts or self._has_told_all:
             return
         with contextlib.suppress(ClusterError, JobNotFound):
@@ -181,14 +185,21 @@ class Job(Generic[T]):
                     self._told.add(text)
                     warn(code, f"the job {self.name or self.id}: {text}")
 
-    def _refuse_stale(self, only_at_end: bool) -> None:
+    def _refuse_stale(self) -> None:
         for source in self._sources:
-            source._refuse_stale(only_at_end=True)
-        if self._find_stale and (not only_at_end or self.status().has_ended):
-            self._stale = self._find_stale()
-            self._find_stale = None
+            source._refuse_stale()
+        if self._find_stale:
+            with _checking:
+                self._check_new_results()
         if self._stale:
             raise FunctionChanged(self._stale)
+
+    def _check_new_results(self) -> None:
+        if self._find_stale:
+            has_ended = self.status().has_ended
+            self._stale = self._find_stale()
+            if self._stale or has_ended:
+                self._find_stale = None
 
     def __repr__(self) -> str:
         return f"<remuda.Job {self.name or ''}{' ' if self.name else ''}{self.id}>"
@@ -434,6 +445,7 @@ class Job(Generic[T]):
                                 echo.ended(
                                     connection, job, task + offset, entry, job in self._new_parts
                                 )
+                        self._refuse_stale()
                         yield item + task - first, decoder, task, entries
 
     def _check_dependencies(self) -> None:

@@ -5,6 +5,7 @@ import os
 import pathlib
 import pickle
 import random
+import tempfile
 
 import fsspec
 import pytest
@@ -197,13 +198,13 @@ def test_a_link_counts_by_its_target(again, tmp_path):
         assert again(lambda _: link.resolve().name, [0]) == wanted
 
 
-@pytest.mark.parametrize("link", [os.symlink, os.link])
-def test_a_file_counts_behind_a_link_that_the_call_makes(again, tmp_path, link):
+@pytest.mark.parametrize(("link", "place"), [(os.symlink, "."), (os.symlink, None), (os.link, ".")])
+def test_a_file_counts_behind_a_link_that_the_call_makes(again, tmp_path, link, place):
     def read(name):
-        link(os.path.join(tmp_path, name + ".txt"), "staged")
-        with open("staged") as file:
-            os.remove("staged")
-            return file.read()
+        with tempfile.TemporaryDirectory(dir=place) as folder:
+            link(os.path.join(tmp_path, name + ".txt"), f"{folder}/staged")
+            with open(f"{folder}/staged") as file:
+                return file.read()
 
     for text, wanted in [("1", ["1"]), ("1", []), ("2", ["2"])]:
         if wanted:
@@ -398,21 +399,22 @@ def test_a_running_call_that_has_read_an_old_file_fails_the_run_that_takes_it_up
     start, _, keywords = how.rpartition("(")
     script = f"""
         def read(name):
-            with open(f"{{HERE}}/{{name}}.txt") as file, open(f"{{HERE}}/began", "a"):
+            with open(f"{{HERE}}/{{name}}.txt") as file, open(f"{{HERE}}/began-{{name}}", "a"):
                 text = file.read()
-            while not os.path.exists(f"{{HERE}}/go"):
+            while not os.path.exists(f"{{HERE}}/go-{{name}}"):
                 time.sleep(0.01)
             return text
-        job = client.{start}(read, ["weights"], {keywords}name=HERE)
+        job = client.{start}(read, ["weights", "other"], {keywords}name=HERE)
         if os.path.exists("second"):
-            open("go", "a").close()
-        print(list(job))
+            open("go-weights", "a").close()
+        print(job[0])
     """
-    (tmp_path / "weights.txt").write_text("old")
+    scripts.write({"weights.txt": "old", "other.txt": ""})
     first = scripts.start(script)
-    until((tmp_path / "began").exists)
+    until((tmp_path / "began-weights").exists)
     first.kill()
     (tmp_path / "weights.txt").write_text("new")
     (tmp_path / "second").touch()
-    assert "1 results of" in scripts.run(script, returncode=1)
-    assert scripts.run(script) == "['new']"
+    assert "before a change of the input" in scripts.run(script, returncode=1)
+    (tmp_path / "go-other").touch()
+    assert scripts.run(script) == "new"

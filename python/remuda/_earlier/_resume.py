@@ -140,7 +140,7 @@ class NamedMap:
             pass
         # The parts that an earlier run has completed.
         self.ended: list[str] = []
-        # Set if other parts were running. It says which results are stale, after the end.
+        # Set if other parts were running. It says if one of their results so far is stale.
         self.check: Callable[[], str] | None = None
         self._has_released = "function" in self._latest or "has_released" in self._latest
 
@@ -240,8 +240,7 @@ class NamedMap:
         self.check = None
         if present and parts and "context" in history.marks[-1]:
             if self._resume != "anyway" and whole(connection, parts[0].job)[0].is_active:
-                late = LateCalls(present, self._name)
-                self.check = functools.partial(late.problem, parts, parts[-1].job)
+                self.check = LateCalls(present, self._name, parts, parts[-1].job).problem
             renewal = Renewal(present, parts, len(calls), keeps_all=self._resume == "anyway")
         if parts and self._resume != "anyway":
             self._warn_of_other_changes(history, record, function, renewal)

@@ -102,7 +102,7 @@ class ReusingMap:
         self.ended: list[str] = []
         # The items that were done already, if an equal job takes the place of this one.
         self.taken: list[Run] = []
-        # Set if that job was running. It says which results are stale, after the end.
+        # Set if that job was running. It says if one of its results so far is stale.
         self.check: Callable[[], str] | None = None
 
     def submit(
@@ -159,8 +159,7 @@ class ReusingMap:
             # In this order, a simultaneous start is either among the earlier jobs, or has our UUID.
             _, counter = end_of_series(connection, key)
             earlier = self._earlier(record, released_record, packages, name_of(function))
-            late = LateCalls(present, self._name)
-            was_active = earlier.newest and whole(connection, earlier.newest)[0].is_active
+            late = self._late_calls(present, earlier.newest)
             survey = Survey(present, walk, fingerprints, self._by, from_released)
             for old, old_mark in earlier.equal.items():
                 survey.add(old, old_mark, is_newest=old == earlier.newest)
@@ -169,8 +168,7 @@ class ReusingMap:
                 generation.begin()
             job = _native.Reuse.job_id(key, counter)
             parts = self._take_newest(earlier, mark, survey)
-            if parts and was_active:
-                self.check = functools.partial(late.problem, parts, parts[0].job)
+            self.check = late.problem if parts and late else None
             parts = parts or self._send(job, calls, survey, mark, earlier)
         if earlier.equal and (url := items.fingerprint.url):
             say(
@@ -179,6 +177,12 @@ class ReusingMap:
             )
         warn_of_newer_secrets(connection, parts[0].job, self._options)
         return parts
+
+    def _late_calls(self, present: Present, job: str | None) -> LateCalls | None:
+        if job is None:
+            return None
+        _, parts, active = whole(self._connection, job)
+        return LateCalls(present, self._name, parts, job) if active else None
 
     def _identify(
         self,

@@ -95,12 +95,14 @@ class Observer:
             self._unlinked.append(read)
 
     def on_path(self, kind: str, path: str, caller: types.FrameType) -> None:
+        # The link may be gone before the call ends.
+        if self.has_made_link and (target := os.path.realpath(path)) != path:
+            self._on_path(kind, target, caller)
+        self._on_path(kind, path, caller)
+
+    def _on_path(self, kind: str, path: str, caller: types.FrameType) -> None:
         self.was_absent = False
         name = self._name_of(path)
-        if not name and self.has_made_link and self._root_of(path):
-            # It may lead out of the call's own folder.
-            path = os.path.realpath(path)
-            name = self._name_of(path)
         if not name and kind not in _WRITES:
             self._on_installed(kind, path, caller)
         if not name or (_reads.WRITE, name) in self._current:
