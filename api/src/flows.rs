@@ -21,6 +21,7 @@ mod project;
 mod request;
 mod rows;
 mod run;
+mod search_path;
 mod spec;
 mod status;
 mod step;

@@ -27,8 +27,19 @@ const INDEX_ENDINGS: [&str; 13] =
 pub struct StepPlan {
     pub name: String,
     pub rules: StepRules,
+    pub search_path: SearchPath,
     /// The encoded [`TaskPlan`] of each task. It is empty for one that has an earlier result.
     pub tasks: Vec<Vec<u8>>,
+}
+
+/// Makes the `PATH` of a task lead to the project's scripts that it has got, and to no others. Reuse would not
+/// compare those.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct SearchPath {
+    /// Folders of the task's working folder.
+    pub added: Vec<Vec<u8>>,
+    /// Entries of the user's `PATH`, which the tasks of a local run inherit.
+    pub removed: Vec<Vec<u8>>,
 }
 
 /// What the tasks of a step share.
@@ -41,6 +52,8 @@ pub struct StepRules {
     pub optional_outputs: Vec<String>,
     /// True if a link into the worker's mount is wanted in place of a copy of the inputs.
     pub links_inputs: bool,
+    /// True if the inputs keep their times even without a makefile among them.
+    pub needs_times: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -154,7 +167,7 @@ pub struct Report {
     pub skips: BTreeSet<Skip>,
     /// True if it builds on a failure, and so is never reused.
     pub lacks_failed: bool,
-    /// The times of its outputs, if they or its inputs belong to a build.
+    /// The times of its files, for a reader that compares them.
     pub times: TimesByPath,
 }
 

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use client::Notes;
 use client::internal::Code;
 use node::placeholders::{Slot, fill, names, slots};
-use proto::flow::{INPUTS_FOLDER, InputKind, InputRule};
+use proto::flow::{INPUTS_FOLDER, InputKind, InputRule, SearchPath};
 
 use super::fetch_record::{self, FetchRecord};
 use super::file::FlowSpec;
 use super::rows;
+use super::search_path::ScriptsOnPath;
 use super::spec::{StepSpec, tidy};
 use super::step::{Get, InputSource, Step, StepInput, StepSource, may_overlap};
 use super::table::{Column, Condition, Join, Role, Table, Wanted};
@@ -63,11 +64,13 @@ impl Graph {
         let specs = std::mem::take(&mut flow.steps);
         let mut graph = Graph { flow, steps: Vec::new(), notes: Notes::default() };
         let fetched = fetch_record::read(&graph.flow.folder, &graph.flow.name);
+        let on_path = ScriptsOnPath::of(&graph.flow.folder);
         for spec in specs {
             let mut step = graph.with_rows(spec)?;
             graph.add_inputs(&mut step)?;
             if step.spec.is_on {
-                graph.add_included(&mut step, &fetched)?;
+                graph.add_included(&mut step, &fetched, &on_path)?;
+                graph.refuse_fetched_inputs(&step)?;
                 graph.check_placeholders(&step)?;
                 for text in step.spec.keys.list("get")? {
                     step.gets.push(
@@ -116,6 +119,7 @@ impl Graph {
             gets: Vec::new(),
             may_skip: false,
             needs_times: false,
+            search_path: SearchPath::default(),
         };
         let sources = Vec::from_iter(
             ["table", "each-line", "each-file", "rows"]
@@ -405,7 +409,12 @@ impl Graph {
     }
 
     /// Adds the files of `include`, and the project's scripts that the command names.
-    fn add_included(&mut self, step: &mut Step, fetched: &FetchRecord) -> Result<()> {
+    fn add_included(
+        &mut self,
+        step: &mut Step,
+        fetched: &FetchRecord,
+        on_path: &ScriptsOnPath,
+    ) -> Result<()> {
         let is_inside = |path: &str| {
             let is_own = Path::new(path).starts_with(INPUTS_FOLDER)
                 || Path::new(path).starts_with("outputs");
@@ -437,10 +446,10 @@ impl Graph {
                 paths.insert(path);
             }
         }
-        // Their content must count for reuse.
-        let on_path = unseen::scripts_on_path(step, &self.flow.folder, &paths);
-        let on_path = on_path.iter().filter_map(|path| path.to_str());
-        paths.extend(on_path.filter(|path| is_inside(path)).map(String::from));
+        let named = on_path.named_by(step.spec.words.join(" "), &paths, &self.flow.folder);
+        let named = named.iter().filter_map(|path| path.to_str());
+        paths.extend(named.filter(|path| is_inside(path)).map(String::from));
+        step.search_path = on_path.search_path(&paths);
         for path in paths.iter().filter(|path| {
             paths.iter().all(|other| other == *path || !Path::new(path).starts_with(other))
         }) {
@@ -455,7 +464,27 @@ impl Graph {
         let scripts = paths.iter().cloned().chain(step.spec.keys.text("script")?);
         step.needs_times = step.spec.keeps_times
             || times::are_compared(step, scripts.map(|path| self.flow.folder.join(path)));
-        self.notes.push(Code::UnseenFile, unseen::unsent_files(step, &self.flow.folder, &paths));
+        self.notes
+            .push(Code::UnseenFile, unseen::unsent_files(step, &self.flow.folder, &paths, fetched));
+        Ok(())
+    }
+
+    /// Fails if a step reads from the project what an earlier one fetches. It would always be one run behind.
+    fn refuse_fetched_inputs(&self, step: &Step) -> Result<()> {
+        for input in &step.inputs {
+            let InputSource::File(path) = &input.source else { continue };
+            let is_inside = |get: &Get| Path::new(&tidy(&get.path)).starts_with(tidy(path));
+            let is_writer =
+                |earlier: &&Step| !tidy(path).is_empty() && earlier.gets.iter().any(is_inside);
+            if let Some(earlier) = self.steps.iter().find(is_writer) {
+                let name = &earlier.spec.name;
+                let text = format!(
+                    "{name} fetches into {path}, so this step would get the files of the run before"
+                );
+                let hint = format!("read them as job:{name}/PATTERN, and fetch them elsewhere");
+                return Err(step.spec.keys.wrong(input.key, text).with_hint(hint));
+            }
+        }
         Ok(())
     }
 

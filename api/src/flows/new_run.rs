@@ -82,8 +82,12 @@ impl<'a> NewRun<'a> {
     fn job(&self, position: usize, job: JobId, rows: &[usize]) -> Result<StepJob> {
         let step = &self.planner.graph.steps[position];
         let titles = self.planner.parts.title_columns(step);
-        let mut plan =
-            StepPlan { name: step.spec.name.clone(), rules: step.rules(), tasks: Vec::new() };
+        let mut plan = StepPlan {
+            name: step.spec.name.clone(),
+            rules: step.rules(),
+            search_path: step.search_path.clone(),
+            tasks: Vec::new(),
+        };
         let mut reused = Vec::new();
         let mut files = BTreeMap::new();
         // For each job that it reads: true while each task reads only the one with its own number.

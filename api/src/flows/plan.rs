@@ -32,6 +32,7 @@ impl Step {
             skip_codes: self.spec.skip_codes.clone(),
             optional_outputs: self.spec.optional_outputs.clone(),
             links_inputs: self.spec.links_inputs,
+            needs_times: self.needs_times,
         }
     }
 

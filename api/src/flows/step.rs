@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use proto::flow::InputRule;
+use proto::flow::{InputRule, SearchPath};
 use serde::{Deserialize, Serialize};
 
 use super::spec::StepSpec;
@@ -31,6 +31,7 @@ pub(super) struct Step {
     pub(super) may_skip: bool,
     /// True if its tasks get the times of the project's files even without a makefile.
     pub(super) needs_times: bool,
+    pub(super) search_path: SearchPath,
 }
 
 #[derive(Debug)]

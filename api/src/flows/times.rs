@@ -18,7 +18,7 @@ use super::unseen::{text_of_script, words_of};
 use crate::error::Result;
 
 /// The programs that act on the times of files.
-const PROGRAMS: [&str; 6] = ["make", "gmake", "cmake", "ninja", "ninja-build", "rsync"];
+const PROGRAMS: [&str; 5] = ["make", "gmake", "cmake", "ninja", "ninja-build"];
 
 /// Returns true if a step's command, or one of these scripts, starts such a program.
 pub(super) fn are_compared(step: &Step, mut scripts: impl Iterator<Item = PathBuf>) -> bool {

@@ -54,10 +54,10 @@ fn an_included_file_that_a_task_changes_is_its_output_and_fails_its_save() {
         keys=('include = ["lib", "conf.txt", "same.txt"]' 'output = "*.txt"')
         step named 'sed -i 2,\$d conf.txt; gzip same.txt' "${keys[0]}" 'output = "conf.txt"' 'get = "out/named"'
         step replaced 'echo 2 >new; mv -f new conf.txt' "${keys[@]}" 'get = "out/replaced/"'
-        step writable 'echo 3 >conf.txt' "${keys[@]}" 'writable-inputs = true' 'get = "out/writable/"'
+        step writable 'cp -p conf.txt old; seq 99999 | sed 1s/1/3/ >conf.txt; touch -r old conf.txt; chmod 700 conf.txt' "${keys[@]}" 'writable-inputs = true' 'get = "out/writable/"'
         step save 'sed -i 1d conf.txt; remuda checkpoint 2>&1 | grep -o "changed conf.txt" || true' \
             "${keys[0]}" 'checkpoint = "0s"' 'get = "stdout=out/save"'
-        flow; grep -r . out | sort"#;
+        flow; grep -rm 1 . out | sort"#;
     for way in ["auto", "materialise"] {
         Cluster::start(&["--masters=1", "--storage=1", "--workers=1", "--inputs", way]).prints(
             &format!("{FUNCTIONS}{script}"),
@@ -71,9 +71,35 @@ fn folders_differ_in_time_and_a_step_can_ask_for_the_projects_times() {
     prints(
         r#"touch -d @1000 old; step make 'mkdir d; echo {n} >d/conf' 'param = "n=1,2"' 'output = "d"'
         step merge 'mkdir w; for d in {inputs:d}; do rsync -a $d/ w/; done; cat w/conf' 'input = "job:make/d"' 'get = "stdout=got/1"'
+        step files 'for f in {inputs:f}; do rsync -a $f .; done; cat conf' 'input = "f=job:make/d/conf"' 'get = "stdout=got/3"'
+        step dated 'touch -d @2000 x' 'output = "x"'
+        step later 'stat -c %Y {input:x}' 'input = "job:dated/x"' 'keep-times = true' 'get = "stdout=got/4"'
         step ask 'stat -c %Y old' 'include = "old"' 'keep-times = true' 'get = "stdout=got/2"'
         flow; cat got/*"#,
-        "2\n1000\n",
+        "2\n1000\n2\n2000\n",
+    );
+}
+
+#[test]
+fn a_local_task_finds_only_the_scripts_on_path_that_it_has_got() {
+    prints(
+        r#"unset REMUDA_CLUSTER; mkdir bin; PATH=$PWD/bin:$PATH
+        printf '#!/bin/sh\n"$(dirname "$0")/inner"\n' >bin/outer; printf '#!/bin/sh\necho 1\n' >bin/inner; chmod +x bin/*
+        step named 'cd /; outer' 'get = "stdout=got"'
+        flow; cat got; sed -i s/1/2/ bin/inner; flow; cat got
+        step computed 'start=inn; ${start}er'; flow; grep -o 'inner: command not found' said | uniq
+        echo 'include = "bin"' >>f.toml; flow"#,
+        "1\n2\nexit 1\ninner: command not found\n",
+    );
+}
+
+#[test]
+fn a_pattern_reaches_through_a_link_and_a_fetch_cannot_feed_a_later_step() {
+    prints(
+        r#"step make 'mkdir -p w r/a; touch w/f.txt r/a/g.txt; ln -s ../w r/b' 'output = "r/*/*.txt"' 'get = "lib/"'
+        flow; find lib -type f | sort | xargs
+        step read 'cat lib/*' 'include = "lib"'; flow; grep -o 'make fetches into lib' said"#,
+        "lib/r/a/g.txt lib/r/b/f.txt\nexit 2\nmake fetches into lib\n",
     );
 }
 

@@ -14,6 +14,7 @@ use proto::description::{
     PlaceholderValues, Program, Runtime as RuntimeKind, STDIN_INPUT, THREADS_VARIABLE,
     UMASK_VARIABLE, memory_variable,
 };
+use proto::flow::SearchPath;
 use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
 
@@ -76,6 +77,11 @@ impl Invocation<'_> {
         };
         let mut environment = shared_environment(self.folder, self.context, self.software);
         environment.extend(self.variables());
+        if let Some(step) = self.view.and_then(|view| view.step.as_ref())
+            && let Some(path) = environment.get_mut(OsStr::new("PATH"))
+        {
+            *path = with_scripts(path, &step.plan.search_path, self.start);
+        }
         environment.remove(OsStr::new(FOR_GET_VARIABLE));
         let umask = environment.remove(OsStr::new(UMASK_VARIABLE));
         let umask = umask.and_then(|text| u32::from_str_radix(text.to_str()?, 8).ok());
@@ -202,6 +208,16 @@ pub(super) fn end_variable(
         cancel.time_limit(task.spec.description.time_limit).into_iter().chain(of_worker).min()?;
     let seconds = time_of_day().as_micros().saturating_add(left.as_micros()) / 1_000_000;
     Some((b"REMUDA_END_TIME".into(), seconds.to_string().into()))
+}
+
+/// Returns the `PATH` for the task of a flow that starts in `start`.
+fn with_scripts(path: &OsStr, changes: &SearchPath, start: &Path) -> OsString {
+    let added = changes.added.iter().map(|folder| start.join(OsStr::from_bytes(folder)));
+    let is_kept =
+        |entry: &PathBuf| !changes.removed.iter().any(|own| own == entry.as_os_str().as_bytes());
+    let kept = std::env::split_paths(path).filter(is_kept);
+    // That fails only if the worker's folder has a colon in its path.
+    std::env::join_paths(added.chain(kept)).unwrap_or_else(|_| path.to_owned())
 }
 
 fn not_installed(name: &OsStr) -> RunError {

@@ -132,7 +132,7 @@ pub(super) struct Listing<'a> {
     patterns: Vec<(Pattern, bool)>,
     own: Vec<(PathBuf, bool)>,
     is_in_scratch: bool,
-    /// For the task of a flow, the names of its inputs. Only a pattern that begins with one looks there.
+    /// For the task of a flow, the names of its unchanged inputs. Only a pattern that begins with one looks there.
     given_names: Option<BTreeSet<Vec<u8>>>,
     step_inputs: Arc<ShownInputs>,
     /// For the task of a flow, the times of its files.
@@ -188,10 +188,8 @@ impl<'a> Listing<'a> {
             // No file of the task may pass for the report.
             let has_namesake =
                 listing.listed.iter().any(|output| output.name == flow::REPORT_OUTPUT.as_bytes());
-            let mut report = step.report.clone();
-            if step.has_times || listing.times.keys().any(|path| flow::is_build_file(path)) {
-                report.times = std::mem::take(&mut listing.times);
-            }
+            let report =
+                flow::Report { times: std::mem::take(&mut listing.times), ..step.report.clone() };
             if report != flow::Report::default() || has_namesake {
                 listing.add_report(flow::REPORT_OUTPUT, &flow::encode(&report), folder)?;
             }
@@ -371,6 +369,9 @@ impl<'a> Listing<'a> {
                 open.push(visit);
                 return Ok(());
             }
+            FileType::Symlink if visit.kept_above.is_none() && self.enters_links() => {
+                return self.follow(&visit, open).map(drop);
+            }
             _ if visit.kept_above.is_none() => return Ok(()),
             FileType::RegularFile => Kind::File(visit.root, visit.path),
             FileType::Symlink => {
@@ -395,6 +396,12 @@ impl<'a> Listing<'a> {
         };
         self.push(visit.name, &found, kind);
         Ok(())
+    }
+
+    /// Returns true if the patterns reach through links to folders, as those of a shell. Its `**` does not.
+    fn enters_links(&self) -> bool {
+        self.given_names.is_some()
+            && self.patterns.iter().all(|(pattern, _)| !pattern.text().contains("**"))
     }
 
     /// Returns true if a link is relative and its target is also an output.
@@ -431,10 +438,10 @@ impl<'a> Listing<'a> {
         let (Some((own, is_input)), false, true) =
             (own, is_circle, self.followed_folders < FOLLOWED_FOLDERS)
         else {
-            self.notes.push(format!(
-                "the output {} stays a link: its target is not kept",
-                shown(&link.name)
-            ));
+            let note = |_| {
+                format!("the output {} stays a link: its target is not kept", shown(&link.name))
+            };
+            self.notes.extend(link.kept_above.map(note));
             return Ok(false);
         };
         // An input may be a single file.
@@ -445,8 +452,13 @@ impl<'a> Listing<'a> {
         let above = &path[..cut];
         let part = if cut < path.len() { &path[cut..] } else { b"." };
         let above = open_inside(self.roots[root].open.as_fd(), above, OFlags::DIRECTORY)?;
-        let visit =
-            Visit { root, path: path.clone(), name: link.name.clone(), kept_above: Some(0), links };
+        let visit = Visit {
+            root,
+            path: path.clone(),
+            name: link.name.clone(),
+            kept_above: link.kept_above.map(|_| 0),
+            links,
+        };
         let before = open.len();
         self.add(above.as_fd(), part, visit, open)?;
         self.followed_folders += open.len() - before;

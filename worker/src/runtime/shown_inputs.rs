@@ -7,10 +7,19 @@ use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use proto::flow::INPUTS_FOLDER;
+use proto::ids::FileId;
+use rustix::fs::lstat;
+
+use super::stamp::Stamp;
+
+/// A task may rewrite a file of this size within the tick in which that was placed, and so keep its stamp.
+const QUICKLY_WRITTEN_BYTES: u64 = 1 << 20;
+
+/// The UUIDs of the inputs' files, by their paths from the working folder.
+pub(super) type Contents = BTreeMap<Vec<u8>, FileId>;
 
 /// The entries of a working folder that the worker has put there. Other tasks have none.
 #[derive(Debug, Default)]
@@ -25,16 +34,16 @@ pub(super) struct ShownInputs {
 enum Shown {
     Mount,
     /// The states of the entry and of all below it, before the task.
-    Entries(Vec<(PathBuf, EntryState)>),
+    Entries(Vec<EntryState>),
 }
 
-/// It lacks the time of the last change, which a new mode or hard link sets too.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 struct EntryState {
+    path: PathBuf,
     inode: u64,
-    bytes: u64,
-    seconds: i64,
-    nanoseconds: i64,
+    stamp: Stamp,
+    /// Set for a file.
+    content: Option<FileId>,
 }
 
 impl ShownInputs {
@@ -46,10 +55,19 @@ impl ShownInputs {
         self.by_name.insert(name.to_vec(), Shown::Mount);
     }
 
-    pub(super) fn add_entries(&mut self, name: &[u8]) -> io::Result<()> {
-        let paths = paths_below(self.scratch.join(OsStr::from_bytes(name)))?;
-        let with_state = |path: PathBuf| EntryState::of(&path).map(|state| (path, state));
-        let states = paths.into_iter().map(with_state).collect::<io::Result<_>>()?;
+    pub(super) fn add_entries(&mut self, name: &[u8], contents: &Contents) -> io::Result<()> {
+        let mut states = Vec::new();
+        for path in paths_below(self.scratch.join(OsStr::from_bytes(name)))? {
+            let found = lstat(&path)?;
+            let inside = path.strip_prefix(&self.scratch).unwrap_or(&path);
+            let content = contents.get(inside.as_os_str().as_bytes()).copied();
+            states.push(EntryState {
+                path,
+                inode: found.st_ino,
+                stamp: Stamp::of(&found),
+                content,
+            });
+        }
         self.by_name.insert(name.to_vec(), Shown::Entries(states));
         Ok(())
     }
@@ -58,23 +76,33 @@ impl ShownInputs {
         self.by_name.keys().cloned().collect()
     }
 
-    /// Returns true if the task has changed, replaced or removed something of the input with this name.
+    /// Returns true if the input with this name no longer has its content.
     pub(super) fn is_changed(&self, name: &[u8]) -> bool {
-        let Some(Shown::Entries(states)) = self.by_name.get(name) else { return false };
-        // A new entry changes the time of its folder.
-        states.iter().any(|(path, before)| !EntryState::of(path).is_ok_and(|now| now == *before))
+        self.states_of(name).iter().any(|state| !state.has_content())
+    }
+
+    /// Returns true if the task has also not written the same content again, or changed a mode.
+    fn is_as_placed(&self, name: &[u8]) -> bool {
+        self.states_of(name).iter().all(|state| state.has_stamp() && state.has_content())
+    }
+
+    fn states_of(&self, name: &[u8]) -> &[EntryState] {
+        match self.by_name.get(name) {
+            Some(Shown::Entries(states)) => states,
+            Some(Shown::Mount) | None => &[],
+        }
     }
 
     /// Returns true for the path of an input that is as the task has found it.
     pub(super) fn is_untouched(&self, path: &Path) -> bool {
         let name = path.strip_prefix(&self.scratch).map(|name| name.as_os_str().as_bytes());
-        name.is_ok_and(|name| self.by_name.contains_key(name) && !self.is_changed(name))
+        name.is_ok_and(|name| self.by_name.contains_key(name) && self.is_as_placed(name))
     }
 
     /// Returns the names that a wildcard among the outputs passes over.
     pub(super) fn hidden_names(&self) -> BTreeSet<Vec<u8>> {
         let mut names = self.names();
-        names.retain(|name| name == INPUTS_FOLDER.as_bytes() || !self.is_changed(name));
+        names.retain(|name| name == INPUTS_FOLDER.as_bytes() || self.is_as_placed(name));
         names
     }
 
@@ -91,14 +119,18 @@ impl ShownInputs {
 }
 
 impl EntryState {
-    fn of(path: &Path) -> io::Result<EntryState> {
-        let found = path.symlink_metadata()?;
-        Ok(EntryState {
-            inode: found.ino(),
-            bytes: found.len(),
-            seconds: found.mtime(),
-            nanoseconds: found.mtime_nsec(),
-        })
+    /// A new entry changes the stamp of its folder.
+    fn has_stamp(&self) -> bool {
+        lstat(&self.path).is_ok_and(|now| now.st_ino == self.inode && Stamp::of(&now) == self.stamp)
+    }
+
+    fn has_content(&self) -> bool {
+        let Some(content) = self.content else { return self.has_stamp() };
+        let Ok(now) = self.path.symlink_metadata() else { return false };
+        if now.len() > QUICKLY_WRITTEN_BYTES && self.has_stamp() {
+            return true;
+        }
+        now.is_file() && client::local_id(&self.path).is_ok_and(|found| found == content)
     }
 }
 

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use client::{Client, Selection};
 use node::placeholders::fill_arguments;
 use proto::description::{JobDescription, Program, Runtime};
-use proto::flow::{InputKind, Outcome, Report, Skip, StepRules, TimesByPath};
+use proto::flow::{InputKind, Outcome, Report, Skip, StepRules};
 use proto::ids::FileId;
 use proto::ids::TaskIndex;
 use proto::limits::ARGUMENT_BYTES;
@@ -22,9 +22,9 @@ use proto::time::Duration;
 use super::cancel::Cancel;
 use super::folder::TaskFolder;
 use super::input_mounts::InputMounts;
-use super::shown_inputs::ShownInputs;
+use super::shown_inputs::{Contents, ShownInputs};
 use super::step_folder::{self, Form};
-use super::step_layout::lay_out;
+use super::step_layout::{StepLayout, lay_out};
 use super::step_times;
 use crate::inputs::dates::{Dates, time_ago};
 use crate::inputs::step::{FoundInputs, StepInputs, invalid};
@@ -40,15 +40,10 @@ pub(super) struct StepTask {
     title: String,
     /// The values of its placeholders.
     values: BTreeMap<String, Vec<Vec<u8>>>,
-    files: Vec<Output>,
-    /// The times of those that a build may need.
-    times: TimesByPath,
-    /// True if it has got such times. Its outputs then keep theirs.
-    pub(super) has_times: bool,
-    /// The paths of its inputs that are folders.
-    folders: Vec<Vec<u8>>,
-    /// The names in the working folder under which it sees those.
+    layout: StepLayout,
+    /// The names in the working folder under which it sees its inputs.
     given_names: BTreeSet<Vec<u8>>,
+    contents: Contents,
     /// The folder in which they are mounted, or to which they are fetched.
     pub(super) root: PathBuf,
 }
@@ -83,8 +78,8 @@ impl StepTask {
                 )));
             }
         }
-        let layout = lay_out(&found.rules.inputs, &files).map_err(invalid)?;
-        for (rule, mut paths) in found.rules.inputs.iter().zip(layout.paths) {
+        let mut layout = lay_out(&found.rules.inputs, &files).map_err(invalid)?;
+        for (rule, mut paths) in found.rules.inputs.iter().zip(std::mem::take(&mut layout.paths)) {
             if rule.kind == InputKind::List {
                 found.values.insert(format!("inputs:{}", rule.name), paths);
             } else {
@@ -97,10 +92,11 @@ impl StepTask {
         let first_parts =
             layout.outputs.iter().filter_map(|file| file.name.split(|byte| *byte == b'/').next());
         found.given_names = first_parts.map(<[u8]>::to_vec).collect();
-        found.files = layout.outputs;
-        found.has_times = !layout.times.is_empty();
-        found.times = layout.times;
-        found.folders = layout.folders;
+        for file in layout.outputs.iter().filter(|file| file.kind == OutputKind::File) {
+            let content = client::content_id(file).map_err(|error| missing("an input", &error))?;
+            found.contents.insert(file.name.clone(), content);
+        }
+        found.layout = layout;
         Ok(found)
     }
 
@@ -126,12 +122,9 @@ impl StepTask {
     ) -> Result<Option<Shown>, InputError> {
         // The clock of files lags a little.
         let time = dates.latest.unwrap_or_else(|| time_ago(Duration::from_secs(1)));
-        let times = if self.has_times {
-            step_times::moved_before(std::mem::take(&mut self.times), time)
-        } else {
-            step_times::by_folder(&self.folders, &self.files, time)
-        };
-        let selection = Selection::of_outputs(std::mem::take(&mut self.files), times.clone());
+        let layout = std::mem::take(&mut self.layout);
+        let times = step_times::of(&layout, self.rules.needs_times, time);
+        let selection = Selection::of_outputs(layout.outputs, times.clone());
         if selection.stored_files().next().is_some()
             && let Some(mounted) = inputs.show_alone(&selection, time)?
         {
@@ -142,7 +135,6 @@ impl StepTask {
         self.root = folder.path().join("step");
         fs::create_dir(&self.root).map_err(trouble)?;
         selection.write(client, &self.root).map_err(|error| missing("an input", &error))?;
-        // Programs distrust an index that is older than its file, so all get one time.
         Dates { latest: Some(time) }.backdate(&self.root).map_err(trouble)?;
         for (path, time) in times {
             let path = self.root.join(OsStr::from_bytes(&path));
@@ -164,7 +156,15 @@ impl StepTask {
             (false, true) => Form::Linked,
             (false, false) => Form::ReadOnly,
         };
-        step_folder::show(&self.root, &self.given_names, form, folder, mounts, cancel)
+        step_folder::show(
+            &self.root,
+            &self.given_names,
+            &self.contents,
+            form,
+            folder,
+            mounts,
+            cancel,
+        )
     }
 
     pub(super) fn arguments(

@@ -14,7 +14,7 @@ use super::cancel::Cancel;
 use super::copy::{OWN_FOLDER, copy, copy_attributes, copy_times, give};
 use super::folder::TaskFolder;
 use super::input_mounts::InputMounts;
-use super::shown_inputs::{ShownInputs, paths_below};
+use super::shown_inputs::{Contents, ShownInputs, paths_below};
 
 /// The name under which a copy is made in the task's folder. Another task of the same user could plant
 /// links in the working folder.
@@ -35,6 +35,7 @@ pub(super) enum Form {
 pub(super) fn show(
     originals: &Path,
     names: &BTreeSet<Vec<u8>>,
+    contents: &Contents,
     form: Form,
     folder: &TaskFolder,
     mounts: &mut InputMounts,
@@ -51,7 +52,7 @@ pub(super) fn show(
             shown.add_mount(name);
         } else {
             place(&original, &at, form, folder, cancel)?;
-            shown.add_entries(name)?;
+            shown.add_entries(name, contents)?;
         }
     }
     Ok(shown)

@@ -10,15 +10,16 @@ use proto::status::OutputKind;
 
 use crate::inputs::step::InputFile;
 
+#[derive(Debug, Default)]
 pub(super) struct StepLayout {
     /// All files, with their paths from the working folder.
     pub(super) outputs: Vec<Output>,
     /// The paths of each input.
     pub(super) paths: Vec<Vec<Vec<u8>>>,
-    /// The files that have times of their own.
+    /// The times that the files had where they were made, as far as those are known.
     pub(super) times: TimesByPath,
-    /// The paths of the inputs that are folders, in their order.
-    pub(super) folders: Vec<Vec<u8>>,
+    /// The path of each file or folder of the inputs, in their order, and true for a folder.
+    pub(super) tops: Vec<(Vec<u8>, bool)>,
 }
 
 /// A file or folder at its path.
@@ -72,7 +73,7 @@ fn place(
     let mut clashing = BTreeSet::new();
     let mut paths = vec![Vec::new(); rules.len()];
     let mut times = TimesByPath::new();
-    let mut folders = Vec::new();
+    let mut tops = Vec::new();
     for (input, InputFile { folder, file, times: own_times, .. }) in all() {
         let path = path_of(input, folder, file);
         if !own_times.is_empty() {
@@ -82,9 +83,7 @@ fn place(
                 files.filter_map(|(old, new)| Some((new.name, *own_times.get(&old.name)?))),
             );
         }
-        folders.extend(
-            file.outputs.iter().any(|output| !output.name.is_empty()).then(|| path.clone()),
-        );
+        tops.push((path.clone(), file.outputs.iter().any(|output| !output.name.is_empty())));
         paths[input].push(path.clone());
         if let Some(other) = placed.insert(path, Placed { input, file }) {
             clashing.extend([input, other.input]);
@@ -115,9 +114,5 @@ fn place(
         outputs.extend(file.moved_to(path));
     }
     outputs.sort_by(|one, other| one.name.cmp(&other.name));
-    if clashing.is_empty() {
-        Ok(StepLayout { outputs, paths, times, folders })
-    } else {
-        Err(clashing)
-    }
+    if clashing.is_empty() { Ok(StepLayout { outputs, paths, times, tops }) } else { Err(clashing) }
 }
