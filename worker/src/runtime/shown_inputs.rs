@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use proto::flow::INPUTS_FOLDER;
 use proto::ids::FileId;
-use rustix::fs::lstat;
+use rustix::fs::{FileType, lstat};
 
 use super::stamp::Stamp;
 
@@ -60,7 +60,9 @@ impl ShownInputs {
         for path in paths_below(self.scratch.join(OsStr::from_bytes(name)))? {
             let found = lstat(&path)?;
             let inside = path.strip_prefix(&self.scratch).unwrap_or(&path);
-            let content = contents.get(inside.as_os_str().as_bytes()).copied();
+            // With `link-inputs` a link stands for the file, and no task can write through it.
+            let is_file = FileType::from_raw_mode(found.st_mode) == FileType::RegularFile;
+            let content = contents.get(inside.as_os_str().as_bytes()).copied().filter(|_| is_file);
             states.push(EntryState {
                 path,
                 inode: found.st_ino,
@@ -147,4 +149,28 @@ pub(super) fn paths_below(top: PathBuf) -> io::Result<Vec<PathBuf>> {
         paths.push(path);
     }
     Ok(paths)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_to_an_input_is_unchanged_until_the_task_replaces_it() {
+        let originals = tempfile::tempdir().unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let original = originals.path().join("notes");
+        let link = scratch.path().join("notes");
+        fs::write(&original, "old").unwrap();
+        std::os::unix::fs::symlink(&original, &link).unwrap();
+        let contents = Contents::from([(b"notes".to_vec(), client::local_id(&original).unwrap())]);
+        let mut shown = ShownInputs::new(originals.path().into(), scratch.path().into());
+        shown.add_entries(b"notes", &contents).unwrap();
+        assert!(!shown.is_changed(b"notes"));
+        assert!(shown.is_untouched(&link));
+
+        fs::write(scratch.path().join("new"), "new").unwrap();
+        fs::rename(scratch.path().join("new"), &link).unwrap();
+        assert!(shown.is_changed(b"notes"));
+    }
 }
