@@ -124,7 +124,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
         telemetry_address: daemon.publisher.address().to_owned(),
         masters: daemon::masters(&settings)?,
     };
-    let limits = StorageLimits { upkeep: storage.upkeep(), ..StorageLimits::default() };
+    let limits = StorageLimits::for_threads(node::cores::threads(), storage.upkeep());
     let mut logic = Storage::new(registration, limits, daemon::generator()?);
     logic.recover_registers(recovered);
     if disk.recovery().damaged_count > 0 {

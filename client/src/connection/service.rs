@@ -188,6 +188,7 @@ impl ServiceHandle {
         let mut client = Client::new(LINKS, addresses, random);
         client.transfer_mut().set_machine(machine);
         client.transfer_mut().give_errands();
+        client.transfer_mut().set_links_per_node(network.links_per_node());
         let service = Service {
             clock,
             network,

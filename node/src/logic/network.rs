@@ -15,6 +15,32 @@ use proto::status::{ErrorCode, Role};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Link(pub u32);
 
+impl Link {
+    /// The bits of a client's link below those that number its side links.
+    const MAIN_BITS: u32 = 24;
+
+    /// Returns a client's further link to the node of this one. `number` starts at 1.
+    ///
+    /// A node keeps one session for each UUID, so a side link has a UUID of its own. To the node it is
+    /// another client.
+    #[must_use]
+    pub fn side(self, number: u8) -> Link {
+        Link(self.main().0 | u32::from(number) << Link::MAIN_BITS)
+    }
+
+    /// Returns the link to which a client's side link belongs. Any other link belongs to itself.
+    #[must_use]
+    pub fn main(self) -> Link {
+        Link(self.0 % (1 << Link::MAIN_BITS))
+    }
+
+    /// Returns the number of a client's side link, or 0.
+    #[must_use]
+    pub fn side_number(self) -> u32 {
+        self.0 >> Link::MAIN_BITS
+    }
+}
+
 /// The handle of an incoming connection. Numbers are never reused, so a record for an earlier
 /// connection cannot reach a later one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -142,7 +168,8 @@ pub enum NetworkEvent<'a> {
 /// The identity that a node presents to its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The node's UUID. A node has at most one bound socket and at most one link to any other node.
+    /// The node's UUID. A node has at most one bound socket and at most one link to any other node,
+    /// except for [`Link::side`].
     pub node: NodeId,
     /// The node's tier.
     pub role: Role,

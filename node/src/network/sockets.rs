@@ -41,7 +41,19 @@ const WATCHED_LINKS: usize = 16;
 /// The listen backlog, sized for the workers that reconnect together after a restart.
 const LISTEN_BACKLOG: i32 = 16_384;
 
+/// The most connections of one client to one storage node. Their threads together encrypt about as much
+/// as a fast disk writes.
+const MOST_LINKS_PER_NODE: u32 = 4;
+
 impl Network {
+    /// Returns the number of links, with [`Link::side`], that a client can usefully have to one node.
+    #[must_use]
+    pub fn links_per_node(&self) -> u8 {
+        // Without keys, one thread serves all connections.
+        let threads = if self.credentials.is_some() { crate::cores::threads() } else { 1 };
+        threads.min(MOST_LINKS_PER_NODE as usize) as u8
+    }
+
     pub(super) fn new_context(&self) -> zmq::Context {
         let context = zmq::Context::new();
         if self.credentials.is_some()
@@ -86,10 +98,13 @@ impl Network {
         let idle_s = if is_worker { RARE_KEEPALIVE_S } else { KEEPALIVE_S };
         set_common_options(&mut socket, target.unwrap_or_default(), idle_s)?;
         let mut id = self.sessions.routing_id();
+        let side_number = self.sessions.side_number(link);
         if let Some(credentials) = &self.credentials {
             credentials.key.secure(&socket, server)?;
             // libzmq would give links that open together the same thread, which is not yet busy.
-            socket.set_affinity(1 << (link.0 % context.get_io_threads()?.cast_unsigned()))?;
+            let threads = context.get_io_threads()?.cast_unsigned();
+            let place = link.main().0 + side_number * (threads / MOST_LINKS_PER_NODE).max(1);
+            socket.set_affinity(1 << (place % threads))?;
             // The newest connection with a routing ID gets its replies, so the ID must be secret.
             id = RoutingId::of(NodeId(crate::random::bits().map_err(|_| zmq::Error::EAGAIN)?));
         }
@@ -99,7 +114,7 @@ impl Network {
         socket.set_reconnect_ivl(RECONNECT_MS)?;
         socket.set_reconnect_ivl_max(RECONNECT_LONGEST_MS)?;
         let watched = self.links.values().filter(|it| it.socket.monitor.is_some()).count();
-        let is_watched = watched < WATCHED_LINKS && self.seat.is_none();
+        let is_watched = watched < WATCHED_LINKS && self.seat.is_none() && side_number == 0;
         let socket = self.seated(Watched::new(socket, is_watched.then_some(context))?)?;
         target.map(|target| socket.get().connect(target)).transpose()?;
         Ok(socket)

@@ -59,6 +59,17 @@ impl Default for StorageLimits {
     }
 }
 
+impl StorageLimits {
+    /// Returns the limits for a node that writes with this many threads. Each may have the window of one
+    /// connection to work on.
+    #[must_use]
+    pub fn for_threads(threads: usize, upkeep: MaintenanceRates) -> StorageLimits {
+        let least = StorageLimits::default();
+        let bytes = least.puts.bytes.max(threads * least.puts.peer_bytes);
+        StorageLimits { puts: Bounds { bytes, ..least.puts }, upkeep, ..least }
+    }
+}
+
 /// The pace of a node's background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MaintenanceRates {

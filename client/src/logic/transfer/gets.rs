@@ -24,8 +24,8 @@ use super::nodes::{Node, NodeRequest};
 use super::pace::LARGE_BYTES;
 use super::{BlockFile, Output, RETRY_DELAY, Transfer, TransferError, UNREACHABLE};
 
-/// The maximum number of requested but unconsumed bytes per file. Eight blocks is an estimate that
-/// lets several nodes send at once.
+/// The maximum number of requested but unconsumed bytes per file, for each link that a node may have.
+/// Eight blocks is an estimate that lets several nodes send at once.
 const FILE_WINDOW: u64 = 8 * limits::BLOCK_BYTES as u64;
 
 /// The assumed size of a block of unknown length while it is in flight.
@@ -306,9 +306,10 @@ impl Transfer {
     /// Requests more blocks of files that have room in their window.
     pub(super) fn start_gets(&mut self, now: Instant) {
         let growing: Vec<GetId> = self.gets.growing.iter().copied().collect();
+        let window = FILE_WINDOW * u64::from(self.nodes.links_per_node);
         for id in growing {
             while let Some(get) = self.gets.gets.get_mut(&id)
-                && get.unconsumed < FILE_WINDOW
+                && get.unconsumed < window
                 && let Some(index) = get.blocks.next()
             {
                 let found = get.manifest.as_ref().and_then(|manifest| manifest.block(index));
@@ -568,7 +569,9 @@ impl Transfer {
             length: 1,
             ..Default::default()
         };
-        self.nodes.tell(node, encode(&piece, &[]));
+        if let Some(link) = self.nodes.get(node).and_then(|state| state.link) {
+            self.nodes.tell(link, encode(&piece, &[]));
+        }
     }
 
     fn take_verified(&mut self, kind: BlockKind, bytes: Unchecked) {

@@ -3,20 +3,22 @@
 //!
 //! See [`super::puts`] and [`super::gets`] for the choice of a node for each block.
 
+mod timeouts;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use node::logic::network::{Link, NetworkEffect, Peer};
-use node::logic::pace::{WRITERS_PER_S, paced};
 use proto::ids::{NodeId, RequestId, RingVersion};
 use proto::limits::RECEIPTED_BYTES;
 use proto::time::{Duration, Instant};
 
 use super::ids::{BlockKey, FetchKey};
 use super::pace::{LARGE_BYTES, Pace};
+use super::side_links::SideLinks;
 use crate::logic::registers::AskKey;
 
-/// The maximum number of content bytes in flight to or from one node. This is eight blocks, a
+/// The maximum number of content bytes in flight on one link. This is eight blocks, a
 /// quarter of a second at 1 Gbit/s, and half of what the session queues for one peer.
 const WINDOW_BYTES: u64 = 32 << 20;
 
@@ -39,11 +41,7 @@ const UNWILLING_FORGOTTEN: Duration = Duration::from_secs(5);
 /// The smallest size to which `busy` replies can shrink a window.
 const SMALL_WINDOW: usize = 16;
 
-/// The time without a reply after which a block is requested from another node too. Late replies
-/// are still accepted. The goal is that reads resume within half a second after a node dies.
-const GET_TIMEOUT: Duration = Duration::from_millis(300);
-
-/// The limits to which a slow link raises [`GET_TIMEOUT`] and [`PUT_TIMEOUT`]; see [`Pace`].
+/// The limits to which a slow link raises the timeouts of gets and puts; see [`Pace`].
 const LONGEST_GET_TIMEOUT: Duration = Duration::from_secs(20);
 
 const LONGEST_PUT_TIMEOUT: Duration = Duration::from_secs(50);
@@ -58,12 +56,6 @@ const LARGE_GET_LOST: Duration = Duration::from_secs(120);
 /// The time without a reply to a put after which a node counts as dead.
 const PUT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The extra timeout per mebibyte in flight to the node, so that 4 MiB/s counts as slow, not dead.
-const PUT_TIMEOUT_PER_MIB: Duration = Duration::from_millis(250);
-
-/// The time after which the oldest unacknowledged put to a responsive node counts as lost.
-const PUT_LOST: Duration = Duration::from_secs(60);
-
 /// The initial and the maximum time for which a dead node is skipped. The time doubles with each
 /// consecutive failure.
 const DEAD_NODE_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
@@ -75,17 +67,8 @@ const IDLE: Duration = Duration::from_secs(60);
 /// The same for a worker that has passed a block on. A large file has many such holders.
 const HOLDER_IDLE: Duration = Duration::from_secs(5);
 
-/// The time in which a holder must accept the link.
-const HOLDER_CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
-
 /// The time after which a holder that has not accepted the link is given up.
 const HOLDER_LOST: Duration = Duration::from_secs(10);
-
-/// If this process wakes late, its machine is overloaded, and a holder that seems slow may not be. It
-/// then gets this many times the lag, for the dozens of wake-ups that a connection and a block need.
-const LAG_FACTOR: u64 = 100;
-
-const LONGEST_ALLOWANCE: Duration = Duration::from_secs(90);
 
 /// A request to a storage node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,6 +93,8 @@ pub(super) struct InFlight {
     version: RingVersion,
     /// False while the block of a put is read from its source. A slow source is no fault of the node.
     is_sent: bool,
+    /// The link of the request, unless that is the main one.
+    side: Option<Link>,
 }
 
 impl InFlight {
@@ -127,6 +112,7 @@ impl InFlight {
 pub(super) struct Node {
     address: String,
     pub(super) link: Option<Link>,
+    sides: SideLinks,
     /// The puts and queries in flight. They have a longer timeout than `gets`.
     puts: BTreeMap<RequestId, InFlight>,
     gets: BTreeMap<RequestId, InFlight>,
@@ -171,6 +157,7 @@ impl Node {
         Node {
             address,
             link: None,
+            sides: SideLinks::default(),
             puts: BTreeMap::new(),
             gets: BTreeMap::new(),
             late_gets: BTreeMap::new(),
@@ -226,8 +213,25 @@ impl Node {
     /// stuck.
     fn has_capacity(&self, now: Instant, bytes: u64, is_in_window: bool) -> bool {
         let is_idle = self.puts.is_empty() && self.gets.is_empty() && self.late_gets.is_empty();
-        let fits = is_in_window && self.bytes.saturating_add(bytes) <= WINDOW_BYTES;
+        let (_, link_bytes) = self.least_busy_link(now);
+        let fits = is_in_window && link_bytes.saturating_add(bytes) <= WINDOW_BYTES;
         !self.is_held(now) && (is_idle || fits)
+    }
+
+    /// Returns the side link for the next block, or `None` for the main link, and its bytes in flight.
+    fn least_busy_link(&self, now: Instant) -> (Option<Link>, u64) {
+        let main_bytes = self.bytes - self.sides.bytes();
+        match self.sides.least_busy(now) {
+            Some((link, bytes)) if bytes < main_bytes => (Some(link), bytes),
+            _ => (None, main_bytes),
+        }
+    }
+
+    /// Closes the side links. Their requests then time out like those of the main link.
+    fn close_sides(&mut self, effects: &mut Vec<NetworkEffect>) {
+        self.sides.close(effects);
+        let all = [&mut self.puts, &mut self.gets, &mut self.late_gets];
+        all.into_iter().flat_map(BTreeMap::values_mut).for_each(|it| it.side = None);
     }
 
     /// Returns true if sending is paused after a `busy` reply.
@@ -327,6 +331,8 @@ pub(super) struct Nodes {
     put_pace: Pace,
     /// The number of workers in the cluster, or 0 if that is not known.
     pub(super) worker_count: u64,
+    /// The number of links to a fast node, with the main one.
+    pub(super) links_per_node: u8,
     effects: Vec<NetworkEffect>,
 }
 
@@ -343,6 +349,7 @@ impl Nodes {
             get_pace: Pace::new(LONGEST_GET_TIMEOUT),
             put_pace: Pace::new(LONGEST_PUT_TIMEOUT),
             worker_count: 0,
+            links_per_node: 1,
             effects: Vec::new(),
         }
     }
@@ -352,11 +359,12 @@ impl Nodes {
     }
 
     pub(super) fn owns(&self, link: Link) -> bool {
-        self.range.contains(&link.0)
+        self.range.contains(&link.main().0)
     }
 
     pub(super) fn node_of(&self, link: Link) -> Option<NodeId> {
-        self.links.get(&link).copied()
+        let node = *self.links.get(&link.main())?;
+        (link == link.main() || self.nodes.get(&node)?.sides.contains(link)).then_some(node)
     }
 
     /// Sets the ring version for new requests.
@@ -428,6 +436,7 @@ impl Nodes {
         let state = self.nodes.entry(node).or_insert_with(|| Node::new(address.to_owned()));
         if state.address != address {
             address.clone_into(&mut state.address);
+            state.close_sides(&mut self.effects);
             if let Some(link) = state.link.take() {
                 self.links.remove(&link);
                 self.effects.push(NetworkEffect::Close { link });
@@ -456,13 +465,18 @@ impl Nodes {
         let state = self.nodes.get_mut(&node)?;
         self.last_request += 1;
         let request = RequestId(self.last_request);
+        // Requests without content stay on the main link, so a side link without bytes is unused.
+        let side = state.least_busy_link(now).0.filter(|_| bytes > 0);
+        if let Some(link) = side {
+            state.sides.book(link, bytes);
+        }
         state.bytes += bytes;
         state.last_asked = now;
         if let NodeRequest::Query(_) = asked {
             state.query_in_flight = Some(request);
         }
         let in_flight =
-            InFlight { asked, bytes, since: now, version: self.version, is_sent: false };
+            InFlight { asked, bytes, since: now, version: self.version, is_sent: false, side };
         state.large_puts += usize::from(in_flight.is_large_put());
         state.large_gets += usize::from(in_flight.is_large_get());
         state.requests(&in_flight.asked).insert(request, in_flight);
@@ -491,7 +505,7 @@ impl Nodes {
         in_flight.since = now;
         in_flight.version = self.version;
         in_flight.is_sent = true;
-        let Some(link) = state.link else {
+        let Some(link) = in_flight.side.or(state.link) else {
             return false;
         };
         proto::record::set_request_id(&mut record, request);
@@ -500,52 +514,43 @@ impl Nodes {
     }
 
     /// Sends a record that needs no reply and may be lost.
-    pub(super) fn tell(&mut self, node: NodeId, record: Vec<u8>) {
-        if let Some(link) = self.nodes.get(&node).and_then(|state| state.link) {
-            self.effects.push(NetworkEffect::Send { to: Peer::Link(link), record });
-        }
+    pub(super) fn tell(&mut self, link: Link, record: Vec<u8>) {
+        self.effects.push(NetworkEffect::Send { to: Peer::Link(link), record });
     }
 
-    /// Learns the pace from a block that has arrived or is stored. Call it before
-    /// [`Nodes::answered`].
-    pub(super) fn time_block(&mut self, now: Instant, node: NodeId, request: RequestId) {
-        let Some(state) = self.nodes.get_mut(&node) else { return };
-        // Blocks are read side by side, so one with a later number may have been sent before the first.
-        let sent = state.puts.get(&request).map(|it| it.since);
-        if sent
-            .zip(state.first_put())
-            .is_some_and(|(sent, (first, since))| first == request || sent < since)
+    /// Counts content that has come from a node or is stored there. Opens side links if the node is fast.
+    pub(super) fn count_content(&mut self, now: Instant, node: NodeId, bytes: u64) {
+        if let Some(state) = self.nodes.get_mut(&node)
+            && let Some(main) = state.link
+            && state.holder_timeout.is_none()
+            && state.sides.count(now, bytes)
         {
-            state.last_put_done = now;
-        }
-        let all = [&state.puts, &state.gets, &state.late_gets];
-        let Some(in_flight) = all.into_iter().find_map(|it| it.get(&request)) else { return };
-        let wait = now.since(in_flight.since.max(state.last_heard));
-        // A holder's time includes its own wait for the block.
-        if in_flight.is_large_get() && state.holder_timeout.is_none() {
-            self.get_pace.record(wait);
-        } else if in_flight.is_large_put() {
-            self.put_pace.record(wait);
+            state.sides.open(main, self.links_per_node, &state.address, &mut self.effects);
         }
     }
 
-    fn get_deadline(&self, node: &Node) -> Option<Instant> {
-        let since = Node::first(&node.gets)?.max(node.last_heard);
-        if let Some(timeout) = node.holder_timeout.filter(|_| !node.is_suspect) {
-            let timeout = if node.has_answered() { timeout } else { HOLDER_CONNECT_TIMEOUT };
-            return Some(since + timeout + node.allowance);
-        }
-        let busy_count = || self.nodes.values().filter(|it| it.large_gets > 0).count();
-        Some(since + GET_TIMEOUT.max(self.get_pace.timeout(node.large_gets, busy_count)))
+    /// Counts the content of a put that is stored. Call it before [`Nodes::answered`].
+    pub(super) fn count_put(&mut self, now: Instant, node: NodeId, request: RequestId) {
+        let put = self.nodes.get(&node).and_then(|state| state.puts.get(&request));
+        self.count_content(now, node, put.map_or(0, |it| it.bytes));
     }
 
-    fn put_deadline(&self, node: &Node) -> Option<Instant> {
-        let (_, since) = node.first_put()?;
-        let busy_count = || self.nodes.values().filter(|it| it.large_puts > 0).count();
-        let timeout = paced(PUT_TIMEOUT, self.worker_count, WRITERS_PER_S)
-            + PUT_TIMEOUT_PER_MIB.times(node.bytes >> 20);
-        let timeout = timeout.max(self.put_pace.timeout(node.large_puts, busy_count));
-        Some((since.max(node.last_heard) + timeout).min(since.max(node.last_put_done) + PUT_LOST))
+    pub(super) fn side_link_connected(&mut self, node: NodeId, link: Link) {
+        if let Some(state) = self.nodes.get_mut(&node) {
+            state.sides.connected(link);
+        }
+    }
+
+    /// Closes the side links of a node. Returns the requests that must be sent again.
+    pub(super) fn side_link_failed(&mut self, now: Instant, node: NodeId) -> Vec<NodeRequest> {
+        let Some(state) = self.nodes.get_mut(&node) else { return Vec::new() };
+        let all = [&state.puts, &state.gets, &state.late_gets].into_iter().flatten();
+        let lost = Vec::from_iter(all.filter_map(|(request, it)| it.side.map(|_| *request)));
+        let asked = lost.into_iter().filter_map(|request| self.forget(node, request)).collect();
+        if let Some(state) = self.nodes.get_mut(&node) {
+            state.sides.give_up(now, &mut self.effects);
+        }
+        asked
     }
 
     /// Removes an answered request and grows the window.
@@ -583,6 +588,9 @@ impl Nodes {
         let in_flight = in_flight.or_else(|| state.late_gets.remove(&request))?;
         state.large_puts -= usize::from(in_flight.is_large_put());
         state.bytes -= in_flight.bytes;
+        if let Some(link) = in_flight.side {
+            state.sides.release(link, in_flight.bytes);
+        }
         if state.query_in_flight == Some(request) {
             state.query_in_flight = None;
         }
@@ -640,6 +648,12 @@ impl Nodes {
 
     /// Closes the links that have been idle for too long, and drops their nodes.
     pub(super) fn close_idle(&mut self, now: Instant) {
+        // Their time is up long before that of the main link.
+        for sides in self.nodes.values_mut().map(|state| &mut state.sides) {
+            if sides.idle_deadline().is_some_and(|due| now >= due) {
+                sides.close(&mut self.effects);
+            }
+        }
         let is_idle =
             |_: &NodeId, state: &mut Node| state.idle_deadline().is_some_and(|due| now >= due);
         for link in self.nodes.extract_if(.., is_idle).filter_map(|(_, state)| state.link) {
@@ -665,12 +679,13 @@ impl Nodes {
         self.take_all(node)
     }
 
-    /// Removes and returns all queued and in-flight requests of a node.
+    /// Removes and returns all queued and in-flight requests of a node, and closes its side links.
     pub(super) fn take_all(&mut self, node: NodeId) -> Vec<NodeRequest> {
         let Some(state) = self.nodes.get_mut(&node) else {
             return Vec::new();
         };
         (state.bytes, state.large_puts, state.large_gets) = (0, 0, 0);
+        state.sides.close(&mut self.effects);
         state.query_in_flight = None;
         let mut all: Vec<NodeRequest> = std::mem::take(&mut state.puts)
             .into_values()
@@ -697,69 +712,14 @@ impl Nodes {
         lost
     }
 
-    /// Returns the requests that have timed out, by node, and marks unresponsive nodes as dead.
-    pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<(NodeId, Vec<NodeRequest>)> {
-        let lag = self.next_deadline().map_or(Duration::ZERO, |due| now.since(due));
-        for holder in self.nodes.values_mut().filter(|it| it.holder_timeout.is_some()) {
-            holder.allowance = holder.allowance.max(lag.times(LAG_FACTOR)).min(LONGEST_ALLOWANCE);
-        }
-        let mut overdue = Vec::new();
-        let deadlines = self
-            .nodes
-            .iter()
-            .map(|(node, it)| (*node, self.put_deadline(it), self.get_deadline(it)));
-        for (node, put_deadline, get_deadline) in deadlines.collect::<Vec<_>>() {
-            let Some(state) = self.nodes.get_mut(&node) else {
-                continue;
-            };
-            if let Some((request, since)) = state.first_put()
-                && put_deadline.is_some_and(|deadline| now >= deadline)
-            {
-                if state.last_heard > since {
-                    // The node is responsive, so this request was lost.
-                    let lost = self.forget(node, request);
-                    overdue.push((node, lost.into_iter().collect()));
-                } else {
-                    overdue.push((node, self.declare_down(now, node)));
-                }
-                continue;
-            }
-            if let Some(since) = Node::first(&state.late_gets)
-                && state.lost_deadline().is_some_and(|deadline| now >= deadline)
-            {
-                if state.last_heard > since {
-                    let lost = state.late_gets.first_key_value().map(|(request, _)| *request);
-                    lost.and_then(|request| self.forget(node, request));
-                } else {
-                    overdue.push((node, self.declare_down(now, node)));
-                }
-                continue;
-            }
-            if get_deadline.is_some_and(|deadline| now >= deadline) {
-                (state.is_suspect, state.large_gets) = (true, 0);
-                let late = state.gets.values().map(|request| request.asked.clone()).collect();
-                state.late_gets.append(&mut state.gets);
-                overdue.push((node, late));
-            }
-        }
-        overdue
-    }
-
-    /// Returns the next timeout or end of a pause. An expired pause counts until [`Nodes::release`]
-    /// is called, so that a loop that overslept wakes at once.
-    pub(super) fn next_deadline(&self) -> Option<Instant> {
-        let of_node = |node: &Node| {
-            let silent = [self.put_deadline(node), self.get_deadline(node), node.lost_deadline()];
-            silent.into_iter().chain([node.held_until, node.idle_deadline()]).flatten().min()
-        };
-        self.nodes.values().filter_map(of_node).min()
-    }
-
     pub(super) fn check_invariants(&self) {
         for (node, state) in &self.nodes {
             let all = [&state.puts, &state.gets, &state.late_gets];
             let bytes: u64 = all.iter().flat_map(|it| it.values()).map(|it| it.bytes).sum();
             assert_eq!(state.bytes, bytes, "bytes to {node}");
+            let on_sides = all.iter().flat_map(|it| it.values()).filter(|it| it.side.is_some());
+            let side_bytes: u64 = on_sides.map(|it| it.bytes).sum();
+            assert_eq!(state.sides.bytes(), side_bytes, "bytes on the side links to {node}");
             let large_gets = state.gets.values().filter(|it| it.is_large_get()).count();
             assert_eq!(state.large_gets, large_gets, "large blocks from {node}");
             let large_puts = state.puts.values().filter(|it| it.is_large_put()).count();

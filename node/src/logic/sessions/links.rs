@@ -3,7 +3,7 @@
 
 use proto::access::key_of;
 use proto::catalogue::PROTOCOL_VERSION;
-use proto::ids::{Generation, Incarnation, LogIndex};
+use proto::ids::{Generation, Incarnation, LogIndex, NodeId};
 use proto::messages::access::{AccessUpdate, AccessVouch};
 use proto::messages::session::{Hello, HelloReply};
 use proto::record::{Envelope, Message, Record, RecordError, Records, encode};
@@ -24,11 +24,18 @@ impl Sessions {
         self.forget_link(link);
         let generation = self.next_generation();
         let queue = self.limits.queued_bytes;
-        let outgoing = Outgoing::new(self.identity.node, generation, Packing::Packed, queue);
+        let own = NodeId(self.identity.node.0 ^ u128::from(self.side_number(link)));
+        let outgoing = Outgoing::new(own, generation, Packing::Packed, queue);
         let state = State::Greeting { again: now };
         self.links.insert(link, LinkState { outgoing, state, key: key_of(&address), peer: None });
         self.say_hello(now, link);
         SocketChange::Open { link, generation, address }
+    }
+
+    /// See [`Link::side_number`]. The tiers use all bits of their links for themselves.
+    #[must_use]
+    pub fn side_number(&self, link: Link) -> u32 {
+        if self.identity.role == Role::Client { link.side_number() } else { 0 }
     }
 
     pub(super) fn close(&mut self, link: Link) -> Option<SocketChange> {

@@ -184,6 +184,25 @@ impl Pair {
     }
 }
 
+#[test]
+fn a_side_link_has_its_own_session_beside_that_of_the_main_link() {
+    let mut pair = Pair::new();
+    pair.client = Sessions::new(identity(1, Role::Client), small_limits());
+    let links = [LINK, LINK.side(1), LINK.side(2)];
+    for link in links {
+        let open = NetworkEffect::Open { link, address: "tcp://server:1".into() };
+        pair.client.perform(pair.now, open);
+        let hello = pair.next_frame().unwrap();
+        pair.server_receives_from(&link.0.to_be_bytes(), &hello);
+    }
+    for (link, request) in links.into_iter().zip(7..) {
+        pair.client.send(Peer::Link(link), record(request));
+        let frame = pair.next_frame().unwrap();
+        pair.server_receives_from(&link.0.to_be_bytes(), &frame);
+    }
+    assert_eq!(pair.requests_at_server(), [7, 8, 9]);
+}
+
 fn hello(node: u128, generation: u64, sequence: u64, role: Role) -> Vec<u8> {
     let hello = Hello {
         protocol_version: PROTOCOL_VERSION,

@@ -100,12 +100,12 @@ pub(super) struct Cluster {
     /// True if the files of nodes on this machine can be opened, and the number of attempts to open
     /// one.
     pub(super) files: (bool, u32),
-    /// The bytes per second between the client and each node. 0 is unlimited.
+    /// The bytes per second of each link. 0 is unlimited.
     pub(super) link_rate: u64,
     /// The bytes of all requests and answers.
     pub(super) carried_bytes: usize,
-    /// The time at which the last record to or from each node is sent.
-    sent: BTreeMap<(NodeId, bool), Instant>,
+    /// The time at which the last record on each link is sent, for each direction.
+    sent: BTreeMap<(NodeId, u32, bool), Instant>,
     steps: usize,
     sources: BTreeMap<PutId, (FilePlan, Vec<u8>)>,
     pub(super) links: BTreeMap<Link, NodeId>,
@@ -396,10 +396,10 @@ impl Cluster {
     }
 
     /// Returns the time at which a request or an answer arrives.
-    fn carry(&mut self, node: NodeId, is_answer: bool, bytes: usize) -> Instant {
+    fn carry(&mut self, node: NodeId, link: Link, is_answer: bool, bytes: usize) -> Instant {
         self.carried_bytes += bytes;
         let micros = (bytes as u64 * 1_000_000).checked_div(self.link_rate);
-        let sent = self.sent.entry((node, is_answer)).or_default();
+        let sent = self.sent.entry((node, link.side_number(), is_answer)).or_default();
         *sent = self.now.max(*sent) + Duration::from_micros(micros.unwrap_or(0));
         *sent + LATENCY
     }
@@ -427,7 +427,7 @@ impl Cluster {
                 NetworkEffect::Send { to, record } => {
                     let Peer::Link(link) = to else { panic!("to nobody") };
                     if let Some(&node) = self.links.get(&link) {
-                        let due = self.carry(node, false, record.len());
+                        let due = self.carry(node, link, false, record.len());
                         self.send(due, Delivery::Request(link, node, record));
                     }
                 }
@@ -463,7 +463,7 @@ impl Cluster {
                 if self.links.get(&link) == Some(&node) {
                     let record = Records::of(&record).next().unwrap().unwrap();
                     if let Some(answer) = self.nodes.get_mut(&node).unwrap().answer(node, &record) {
-                        let due = self.carry(node, true, answer.len());
+                        let due = self.carry(node, link, true, answer.len());
                         self.send(due, Delivery::Answer(link, node, answer));
                     }
                 }
@@ -482,6 +482,17 @@ impl Cluster {
     pub(super) fn move_node(&mut self, number: u128) {
         self.node(number).moves += 1;
         self.links.retain(|_, at| *at != id(number));
+    }
+
+    /// Makes the open side links fail, as if their sockets could not be made.
+    pub(super) fn refuse_side_links(&mut self) {
+        for link in Vec::from_iter(self.links.keys().copied().filter(|it| *it != it.main())) {
+            let text = "as told".to_owned();
+            let event = NetworkEvent::Refused { link, code: ErrorCode::Invalid, text };
+            let mut effects = Vec::new();
+            assert!(self.transfer.handle(self.now, &event, &mut effects));
+            self.perform(effects);
+        }
     }
 
     /// Restarts a node. Messages in flight to or from it are lost; its blocks remain.

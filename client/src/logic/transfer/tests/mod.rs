@@ -8,6 +8,7 @@ mod errands;
 mod ranges;
 mod referrals;
 mod rings;
+mod side_links;
 
 use proto::digest::Digest;
 use proto::ids::{BlockId, MachineId, NodeId};
