@@ -26,8 +26,17 @@ mod reuse;
 
 use pyo3::prelude::*;
 
+/// Makes glibc reuse the buffers of blocks, instead of having the kernel clear new pages for each.
+///
+/// Glibc keeps buffers of up to the largest size that was freed so far. The program sets that size with
+/// `mallopt`, which here would overrule the user's settings, and keep the size from growing with their arrays.
+fn keep_block_buffers() {
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(4 * proto::limits::BLOCK_BYTES)));
+}
+
 #[pymodule]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    keep_block_buffers();
     exit::watch(module.py())?;
     module.add("VERSION", env!("CARGO_PKG_VERSION"))?;
     module.add_class::<link::Connection>()?;
