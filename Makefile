@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-all test-workflows test-semver test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote docs pictures test-install test-source test-snakemake test-gromacs test-ssh test-kubernetes test-slurm test-systemd test-arm64 sim years fuzz chaos life bench compare compare-run images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-all test-workflows test-semver test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote docs pictures test-install test-source test-snakemake test-gromacs test-ssh test-kubernetes test-slurm test-systemd test-arm64 sim years fuzz chaos life bench figures compare compare-run images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -229,6 +229,11 @@ bench: build ## run the benchmarks on temporary clusters; BENCH="noop latency" s
 
 compare: $(if $(WHEEL),,wheel) ## compare with a process pool, Ray, Dask, Snakemake, joblib, GNU parallel and HyperQueue; WHEEL=FILE measures that wheel
 	@timeout 7200 scripts/peers/compare $(or $(WHEEL),target/dist/remuda-*.whl) $(CASES)
+
+figures: setup ## measure the figures of the README and the manual, and write them there; needs root, FUSE, parallel, time, zstd and an idle hour
+	@rm -rf target/figures
+	@timeout $(BUILD_TIMEOUT) pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir target/figures ./python
+	@timeout 7200 scripts/peers/compare target/figures/remuda-*.whl figures
 
 compare-run: build ## compare `remuda run` with xargs and GNU parallel; needs parallel and time; CASES="start files pipe"
 	@timeout 7200 python3 scripts/peers/compare_run.py target/release/remuda $(CASES)

@@ -11,6 +11,7 @@ import contextlib
 import functools
 import importlib.metadata
 import itertools
+import json
 import logging
 import multiprocessing
 import os
@@ -38,6 +39,14 @@ class System(NamedTuple):
 
     map: Callable[[Function, list[Any]], Iterable[Any]]
     call: Callable[[Function, Any], Any]
+
+
+class Calls(NamedTuple):
+    """The calls per second in two forms, and the time of one call."""
+
+    singly: float
+    in_batches: float
+    latency_ms: float
 
 
 def same(value: int) -> int:
@@ -112,10 +121,10 @@ def in_batches(system: System, items: list[int]) -> Iterable[int]:
     return itertools.chain.from_iterable(system.map(same_for_each, batches))
 
 
-def rate(run: Callable[[list[int]], Iterable[int]]) -> float:
+def rate(run: Callable[[list[int]], Iterable[int]], runs: int) -> float:
     """Returns the median calls per second. Shorter runs warm the system up."""
     count, rates = BATCH, list[float]()
-    while len(rates) < RUNS:
+    while len(rates) < runs:
         # New items, so that no system can reuse what it has stored.
         first = int.from_bytes(os.urandom(3), "little")
         items = list(range(first, first + count))
@@ -144,11 +153,20 @@ def latency_ms(system: System) -> float:
     return statistics.median(times) * 1e3
 
 
-def measure(name: str) -> None:
+def measure_here(name: str, runs: int) -> Calls:
     with SYSTEMS[name]() as system:
-        latency = latency_ms(system)
-        rates = [rate(functools.partial(form, system)) for form in (singly, in_batches)]
-    print(ROW.format(name, *(f"{it:,.0f}" for it in rates), f"{latency:.2f}"))
+        return Calls(
+            latency_ms=latency_ms(system),
+            singly=rate(functools.partial(singly, system), runs),
+            in_batches=rate(functools.partial(in_batches, system), runs),
+        )
+
+
+def measure(name: str, runs: int) -> Calls:
+    """Measures a system in a new interpreter."""
+    command = [sys.executable, __file__, name, str(runs)]
+    printed = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=600).stdout
+    return Calls(**json.loads(printed.splitlines()[-1]))
 
 
 def main() -> None:
@@ -162,11 +180,14 @@ def main() -> None:
     print(ROW.format("", "calls/s", "calls/s", "ms, p50"))
     print(ROW.format("", "singly", f"in batches of {BATCH:,}", "one call"), flush=True)
     for name in SYSTEMS:
-        subprocess.run([sys.executable, __file__, name], check=True, timeout=600)
+        calls = measure(name, RUNS)
+        rates = [f"{it:,.0f}" for it in (calls.singly, calls.in_batches)]
+        print(ROW.format(name, *rates, f"{calls.latency_ms:.2f}"), flush=True)
 
 
 if __name__ == "__main__":
     if sys.argv[1:]:
-        measure(sys.argv[1])
+        runs = int(sys.argv[2]) if sys.argv[2:] else RUNS
+        print(json.dumps(measure_here(sys.argv[1], runs)._asdict()))
     else:
         main()

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pathlib
 import re
+from typing import NamedTuple
 
-from measuring import CPUS, cluster, run, run_snakemake
+from measuring import CPUS, Run, cluster, run, run_snakemake
 
 LANES = 4
 REGIONS = 24
@@ -89,7 +90,14 @@ def write_results_of_peer(sample: int, lanes: list[str]) -> None:
     write(f"gather/s{sample}", "".join(parts))
 
 
-def one_more_lane(count: int, has_peer: bool) -> None:
+class LaneRuns(NamedTuple):
+    first: Run
+    own: list[Run]
+    peer: list[Run]
+
+
+def add_lanes(count: int, has_peer: bool, rounds: int) -> LaneRuns:
+    """Runs a flow of `count` samples, and again after each further lane."""
     with cluster(CPUS):
         write("flow.toml", FLOW)
         write("Snakefile", SNAKEFILE)
@@ -102,7 +110,7 @@ def one_more_lane(count: int, has_peer: bool) -> None:
         first = run("remuda", *command)
         runs = []
         peers = []
-        for sample in range(3):
+        for sample in range(rounds):
             add_lane(sample, LANES)
             plan = run("remuda", *command, "--dry-run").stdout
             assert re.findall(r"(\d+) to run", plan) == ["1", "1", str(REGIONS), "1", "1"], plan
@@ -110,10 +118,15 @@ def one_more_lane(count: int, has_peer: bool) -> None:
             if has_peer:
                 peers.append(run_snakemake("--forcerun", f"merge/s{sample}"))
                 assert pathlib.Path("report").read_text() == pathlib.Path("peer-report").read_text()
-        print(
-            f"{count:,} samples in a flow; the first run took {first.seconds:.0f} s "
-            f"and {first.peak_mib:.0f} MiB. One lane added:"
-        )
-        for name, measured in (("Remuda", runs), ("Snakemake", peers)):
-            for median in sorted(measured)[1:2]:
-                print(f"  {name}: {median.seconds:.2f} s, {median.peak_mib:.0f} MiB")
+    return LaneRuns(first=first, own=runs, peer=peers)
+
+
+def one_more_lane(count: int, has_peer: bool) -> None:
+    runs = add_lanes(count, has_peer, rounds=3)
+    print(
+        f"{count:,} samples in a flow; the first run took {runs.first.seconds:.0f} s "
+        f"and {runs.first.peak_mib:.0f} MiB. One lane added:"
+    )
+    for name, measured in (("Remuda", runs.own), ("Snakemake", runs.peer)):
+        for median in sorted(measured)[1:2]:
+            print(f"  {name}: {median.seconds:.2f} s, {median.peak_mib:.0f} MiB")

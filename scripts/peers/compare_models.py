@@ -34,7 +34,7 @@ pyarrow.parquet.write_table(pyarrow.Table.from_pylist(rows), "peer.parquet")
 """
 
 
-def write_corpus() -> None:
+def write_corpus(text_count: int) -> None:
     """Writes texts of 5 to 20 words."""
     arrow = importlib.import_module("pyarrow")
     parquet = importlib.import_module("pyarrow.parquet")
@@ -42,7 +42,7 @@ def write_corpus() -> None:
     generator = random.Random(1)
     pathlib.Path("corpus").mkdir()
     for number in range(FILES):
-        lengths = [generator.randint(5, 20) for _ in range(TEXTS // FILES)]
+        lengths = [generator.randint(5, 20) for _ in range(text_count // FILES)]
         texts = [" ".join(generator.choices(words, k=length)) for length in lengths]
         parquet.write_table(arrow.table({"text": texts}), f"corpus/{number}.parquet")
 
@@ -52,13 +52,19 @@ def read_vectors(path: str) -> Any:
     return table["vector"].combine_chunks().flatten().to_numpy()
 
 
-def embedding() -> None:
-    """Each runs once, since that takes minutes. Remuda's time includes the upload of the model."""
+def embedding_seconds(text_count: int) -> tuple[float, float]:
+    """Returns the times of Remuda and of the pool. Remuda's includes the upload of the model."""
     with cluster(CPUS):
-        write_corpus()
+        write_corpus(text_count)
         own = run("python", "-c", EXAMPLE).seconds
         peer = run("python", "-c", POOL).seconds
         assert abs(read_vectors("vectors.parquet") - read_vectors("peer.parquet")).max() < 1e-4
+    return own, peer
+
+
+def embedding() -> None:
+    """Each runs once, since that takes minutes."""
+    own, peer = embedding_seconds(TEXTS)
     print(
         f"The embedding of {TEXTS:,} texts:\n  Remuda: {own:.1f} s\n  a process pool: {peer:.1f} s"
     )

@@ -18,7 +18,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 import slow_network
 
@@ -261,7 +261,13 @@ def sum_of(array: Any) -> float:
     return float(array.sum())
 
 
-def arrays() -> None:
+class ArraySeconds(NamedTuple):
+    own: float
+    dask: float
+    synced_write: float
+
+
+def array_seconds(runs: int) -> ArraySeconds:
     import cloudpickle
     import distributed
 
@@ -270,7 +276,7 @@ def arrays() -> None:
     def timed(stages: Callable[[range], list[float]]) -> float:
         times = []
         # The first run starts the interpreters. Each has new arrays, which are not stored yet.
-        for seeds in (range(4), *(range(it * 100, it * 100 + 100) for it in range(1, RUNS + 1))):
+        for seeds in (range(4), *(range(it * 100, it * 100 + 100) for it in range(1, runs + 1))):
             os.sync()
             start = time.perf_counter()
             sums = stages(seeds)
@@ -293,7 +299,12 @@ def arrays() -> None:
     quiet = {"dashboard_address": None, "silence_logs": logging.ERROR}
     with distributed.Client(n_workers=CPUS, threads_per_worker=1, **quiet) as dask:
         peer = timed(lambda it: dask.gather(dask.map(sum_of, dask.map(make_array, it))))
-    disk = statistics.median(write(range(100)) for _ in range(RUNS))
+    disk = statistics.median(write(range(100)) for _ in range(runs))
+    return ArraySeconds(own=own, dask=peer, synced_write=disk)
+
+
+def arrays() -> None:
+    own, peer, disk = array_seconds(RUNS)
     print("One stage makes 100 arrays of 8 MB, and a second sums each; one replica:")
     print(f"  Remuda: {own:.2f} s, {own / (peer + disk):.2f} times the sum of the next two")
     print(f"  Dask: {peer:.2f} s\n  a synced write of the arrays: {disk:.2f} s")

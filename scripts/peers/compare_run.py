@@ -5,6 +5,7 @@ usage: compare_run.py PROGRAM [CASE...]
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pathlib
 import statistics
@@ -12,6 +13,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 
 CPUS = len(os.sched_getaffinity(0))
 ROUNDS = 5
@@ -40,18 +42,17 @@ def report(title: str, times: dict[str, list[float]]) -> None:
         print(f"  {name}: {statistics.median(seconds):.3f} s ({spread})", flush=True)
 
 
-def start() -> None:
+def start_times() -> dict[str, list[float]]:
     tools = {"Remuda, the first time": "remuda run", "again": "remuda run", "parallel": PARALLEL}
     times: dict[str, list[float]] = {name: [] for name in tools}
     for _ in range(ROUNDS):
         await_no_servers()
         for name, tool in tools.items():
             times[name].append(seconds_of(f"{tool} echo ::: a"))
-    report("echo ::: a", times)
+    return times
 
 
-def small_files() -> None:
-    file_count = 10_000
+def small_file_times(file_count: int) -> dict[str, list[float]]:
     tools = {"Remuda": "remuda run", "xargs": f"xargs -P{CPUS} -n1", "parallel": PARALLEL}
     times: dict[str, list[float]] = {name: [] for name in tools}
     for round_number in range(ROUNDS):
@@ -66,7 +67,7 @@ def small_files() -> None:
             times[name].append(seconds_of(f"cd {folder} && ls | {tool} gzip -k"))
             if len(list(folder.glob("*.gz"))) != file_count:
                 sys.exit(f"{name} has left files out")
-    report("gzip -k for 10,000 files of 1,000 bytes", times)
+    return times
 
 
 def long_pipe() -> None:
@@ -76,10 +77,11 @@ def long_pipe() -> None:
     print(f"true for 10^6 lines from a pipe: {seconds:.0f} s, at most {peak_mib:.0f} MiB")
 
 
-CASES = {"start": start, "files": small_files, "pipe": long_pipe}
-
-if __name__ == "__main__":
-    os.environ["PATH"] = f"{pathlib.Path(sys.argv[1]).resolve().parent}:{os.environ['PATH']}"
+@contextlib.contextmanager
+def new_home(program: pathlib.Path) -> Iterator[None]:
+    """Works in an empty home folder, with that program and no cluster."""
+    before = dict(os.environ)
+    os.environ["PATH"] = f"{program.resolve().parent}:{os.environ['PATH']}"
     os.environ.pop("REMUDA_CLUSTER", None)
     # /tmp is in memory on many machines.
     with tempfile.TemporaryDirectory(dir="/var/tmp") as home:
@@ -87,9 +89,23 @@ if __name__ == "__main__":
         # Parallel starts this shell for each task, and bash is slower.
         os.environ.update(HOME=home, PARALLEL_SHELL="/bin/sh")
         os.environ.update(REMUDA_RUN_FOLDER=f"{home}/runs", REMUDA_RUN_IDLE="1s")
-        print(f"{CPUS} CPUs; medians of {ROUNDS} rounds, in turns")
         try:
-            for case in sys.argv[2:] or CASES:
-                CASES[case]()
+            yield
         finally:
             await_no_servers()
+            os.chdir("/")
+            os.environ.clear()
+            os.environ.update(before)
+
+
+CASES = {
+    "start": lambda: report("echo ::: a", start_times()),
+    "files": lambda: report("gzip -k for 10,000 files of 1,000 bytes", small_file_times(10_000)),
+    "pipe": long_pipe,
+}
+
+if __name__ == "__main__":
+    with new_home(pathlib.Path(sys.argv[1])):
+        print(f"{CPUS} CPUs; medians of {ROUNDS} rounds, in turns")
+        for case in sys.argv[2:] or CASES:
+            CASES[case]()

@@ -1,5 +1,5 @@
 //! Tests of placement at scale: 100 and 1,000 nodes of equal weight in one zone, with 10^8 sampled
-//! blocks. They print the figures in `docs/concepts/performance.md`.
+//! blocks. They print the figures in `docs/operate/size.md`.
 
 use super::*;
 
@@ -78,7 +78,7 @@ fn a_hundred_nodes_share_blocks_evenly_and_move_the_minimum() {
 }
 
 #[test]
-#[ignore = "repeats the test of a hundred nodes, for the figures of docs/concepts/performance.md"]
+#[ignore = "repeats the test of a hundred nodes, for the figures of docs/operate/size.md"]
 fn a_thousand_nodes_share_blocks_and_move_the_minimum() {
     let before = all(&ring(1000, 1, PARTITION_COUNT), 2);
     let spread = spread(&before, 1000);
@@ -101,7 +101,7 @@ fn a_thousand_nodes_share_blocks_and_move_the_minimum() {
 
 /// Takes a minute. The run time divided by 2^20 is the cost of one uncached lookup.
 #[test]
-#[ignore = "a billion draws; run it for the figures of docs/concepts/performance.md"]
+#[ignore = "a billion draws; run it for the figures of docs/operate/size.md"]
 fn a_thousand_nodes_with_a_million_partitions() {
     let partitions = 1 << 20;
     let placements = all(&ring(1000, 1, partitions), 2);
