@@ -54,6 +54,8 @@ mistakes! {
     EarlyAcknowledgement = "early-acknowledgement" Pipeline "invariant 5",
     /// A storage node treats every reply to an offer as a confirmation.
     HastyDeletion = "hasty-deletion" Pipeline "a block is deleted only after",
+    /// A reader of a range asks for the first piece of the block, wherever the range lies.
+    FirstPiece = "first-piece" Pipeline "invariant 4",
     /// The walk of garbage collection takes a folder that it cannot read for an empty one.
     EmptyFolder = "empty-folder" Folders "invariant 16",
     /// A master acknowledges a job before its entry is committed.

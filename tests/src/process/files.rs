@@ -14,6 +14,7 @@ use fastrand::Rng;
 use node::logic::network::{NetworkEffect, NetworkLimits};
 use proto::ids::{FileId, JobId, NodeId, TaskIndex};
 use proto::limits::BLOCK_BYTES;
+use proto::proof::PIECE_BYTES;
 use proto::time::{Duration, Instant};
 
 use super::Edge;
@@ -23,6 +24,7 @@ use super::jobs::{LINKS, deliver_to_client, edge_of};
 use super::spec::{Start, masters};
 use super::tier::Tier;
 use crate::checkers::Violation;
+use crate::injected_bugs::InjectedBug;
 use crate::plans::FileSpec;
 use crate::random::interval;
 use crate::report::Counter;
@@ -85,6 +87,7 @@ pub(crate) struct FileClient {
     /// The time at which the client received `Event::Finish`.
     finishing: Option<Instant>,
     now: Instant,
+    planted: Option<InjectedBug>,
 }
 
 impl FileClient {
@@ -118,6 +121,7 @@ impl FileClient {
             read_at: start.now + READ,
             finishing: None,
             now: start.now,
+            planted: start.planted,
         };
         process.handle(start.now, Event::Tick, requests);
         process
@@ -173,7 +177,10 @@ impl FileClient {
         let block_start = (index * BLOCK_BYTES) as u64;
         // Half of the short reads fetch only a proven range of their block.
         let is_range = wanted.start % 2 == 1 && wanted.end <= block_start + BLOCK_BYTES as u64;
-        let base = if is_range { block_start } else { 0 };
+        let mut base = if is_range { block_start } else { 0 };
+        if is_range && self.planted == Some(InjectedBug::FirstPiece) {
+            base = wanted.start - wanted.start % PIECE_BYTES as u64;
+        }
         let get = if is_range {
             let SourceBlock { block, length, .. } = plan.blocks[index];
             let range = (wanted.start - base) as usize..(wanted.end - base) as usize;

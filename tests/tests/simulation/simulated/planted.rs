@@ -104,6 +104,7 @@ found! {
     masters_whose_disks_lie_about_syncs_are_found LyingLog 1;
     a_storage_node_that_acknowledges_before_the_sync_is_found EarlyAcknowledgement 1;
     a_storage_node_that_takes_any_answer_for_a_confirmation_is_found HastyDeletion 3;
+    a_range_from_the_wrong_piece_of_its_block_is_found FirstPiece 1;
     a_walk_that_takes_an_unreadable_folder_for_an_empty_one_is_found EmptyFolder 95;
     a_master_that_accepts_a_job_before_the_commit_is_found EarlyAcceptance 1;
     a_master_that_acknowledges_outcomes_before_the_commit_is_found EarlySettlement 1;
