@@ -125,7 +125,9 @@ def plot(figures: list[Figure]) -> None:
     axes.set_xlabel("times as fast as the peer or limit")
     axes.axvline(1, color="black", linewidth=0.8)
     axes.grid(color="#e4e4e4")
-    picture.savefig(PAGE.with_suffix(".svg"), metadata={"Date": None})
+    path = PAGE.with_suffix(".svg")
+    picture.savefig(path, metadata={"Date": None})
+    path.write_text(re.sub(r" +$", "", path.read_text(), flags=re.MULTILINE))
 
 
 def write(results: Results) -> None:

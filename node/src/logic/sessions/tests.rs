@@ -191,7 +191,7 @@ fn a_side_link_has_its_own_session_beside_that_of_the_main_link() {
     let links = [LINK, LINK.side(1), LINK.side(2)];
     for link in links {
         let open = NetworkEffect::Open { link, address: "tcp://server:1".into() };
-        pair.client.perform(pair.now, open);
+        _ = pair.client.perform(pair.now, open);
         let hello = pair.next_frame().unwrap();
         pair.server_receives_from(&link.0.to_be_bytes(), &hello);
     }
