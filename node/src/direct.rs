@@ -4,7 +4,7 @@
 //! is needed, because the kernel wants aligned memory and a block lies anywhere in its frame.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -34,34 +34,62 @@ pub fn write_all_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
     if bytes.len() >= LEAST_BYTES && offset.is_multiple_of(ALIGNMENT as u64) {
         let flags = fcntl_getfl(file)?;
         if fcntl_setfl(file, flags | OFlags::DIRECT).is_ok() {
-            written = write_aligned(file, &bytes[..bytes.len() - bytes.len() % ALIGNMENT], offset);
+            let whole = &bytes[..bytes.len() - bytes.len() % ALIGNMENT];
+            let result = write_aligned(whole, |block, at| file.write_all_at(block, offset + at));
             fcntl_setfl(file, flags)?;
+            written = result?;
         }
     }
     file.write_all_at(&bytes[written..], offset + written as u64)
 }
 
-/// Returns the number of bytes that were written before the first error.
-fn write_aligned(file: &File, bytes: &[u8], offset: u64) -> usize {
+/// Passes aligned copies of the blocks to `write`, each with its offset. Returns the number of bytes that were
+/// written before the file system refused.
+fn write_aligned(bytes: &[u8], write: impl Fn(&[u8], u64) -> io::Result<()>) -> io::Result<usize> {
     let reused = spare().pop();
     let mut buffer = reused.unwrap_or_else(|| vec![0; BLOCK_BYTES + ALIGNMENT]);
     let start = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
     let mut written = 0;
-    for block in bytes.chunks(BLOCK_BYTES) {
+    let result = bytes.chunks(BLOCK_BYTES).try_for_each(|block| {
         let aligned = &mut buffer[start..start + block.len()];
         aligned.copy_from_slice(block);
-        if file.write_all_at(aligned, offset + written as u64).is_err() {
-            break;
-        }
-        written += block.len();
-    }
+        write(aligned, written as u64).map(|()| written += block.len())
+    });
     spare().push(buffer);
-    written
+    match result {
+        // The page cache would accept what the disk has just failed to take, and so hide the error.
+        Err(error) if !is_refusal(&error) => Err(error),
+        _ => Ok(written),
+    }
+}
+
+fn is_refusal(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::InvalidInput | ErrorKind::Unsupported | ErrorKind::OutOfMemory
+    )
 }
 
 #[cfg(test)]
 mod tests {
+    use rustix::io::Errno;
+
     use super::*;
+
+    #[test]
+    fn only_a_refusal_leaves_the_rest_to_the_page_cache() {
+        let two_blocks = vec![1; 2 * BLOCK_BYTES];
+        let second_fails = |errno: Errno| {
+            write_aligned(&two_blocks, |_, at| if at == 0 { Ok(()) } else { Err(errno.into()) })
+                .ok()
+        };
+        for refusal in [Errno::INVAL, Errno::OPNOTSUPP, Errno::NOSYS, Errno::NOMEM] {
+            assert_eq!(second_fails(refusal), Some(BLOCK_BYTES), "{refusal}");
+        }
+        for failure in [Errno::IO, Errno::NOSPC, Errno::DQUOT] {
+            assert_eq!(second_fails(failure), None, "{failure}");
+        }
+    }
 
     #[test]
     fn any_length_at_any_offset_is_written_on_any_file_system() {
