@@ -21,7 +21,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::ioctl_fionread;
 
-/// The time for which other processes of a task may go on printing after it has ended.
+/// The time for which other processes of a task may go on writing after it has ended.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
@@ -54,12 +54,18 @@ fn open_reader(stream: &Path) -> io::Result<PipeReader> {
 }
 
 /// Copies what the remaining processes of a task print, such as `tee` in `exec > >(tee log)`. Returns
-/// false if one of them still has a stream open after [`LAST_WORDS`].
-pub(super) fn await_closing(pipes: &mut [StreamPipe; 2]) -> io::Result<bool> {
+/// false if one of them still has a stream open after [`LAST_WORDS`], or if `others_run` holds until then.
+pub(super) fn await_last_words(
+    pipes: &mut [StreamPipe; 2],
+    others_run: impl Fn() -> bool,
+) -> io::Result<bool> {
     pipes.iter_mut().for_each(|it| it.writer = None);
     let clock = Clock::start();
     let mut open = Vec::from_iter(pipes);
-    while !open.is_empty() && clock.now().0 < LAST_WORDS.0 {
+    while !open.is_empty() || others_run() {
+        if clock.now().0 >= LAST_WORDS.0 {
+            return Ok(false);
+        }
         let mut polled =
             Vec::from_iter(open.iter().map(|it| PollFd::new(&it.reader, PollFlags::IN)));
         match poll(&mut polled, Some(&LOOK)) {
@@ -73,7 +79,7 @@ pub(super) fn await_closing(pipes: &mut [StreamPipe; 2]) -> io::Result<bool> {
         let mut found = found.into_iter();
         open.retain(|_| found.next().is_some_and(|it| !it.contains(PollFlags::HUP)));
     }
-    Ok(open.is_empty())
+    Ok(true)
 }
 
 pub(super) struct StreamPipe {

@@ -17,7 +17,9 @@ use std::sync::OnceLock;
 use node::process::ProcessHandle;
 use proto::time::Duration;
 use rustix::fs::OFlags;
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, getsid, kill_process, kill_process_group, waitid,
+};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::user::TaskUser;
@@ -264,6 +266,17 @@ fn proportional_bytes(pid: Pid) -> Option<u64> {
 /// Fails if `/proc` cannot be read.
 pub fn children() -> io::Result<Vec<Pid>> {
     Ok(Process::children()?.iter().map(|child| child.pid).collect())
+}
+
+/// Returns true if a child of this process still runs in its session. A daemon has left that.
+pub(super) fn has_attached_child() -> bool {
+    // Without `EXITED`, this fails if no child lives, which spares most tasks a walk through `/proc`.
+    let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    if waitid(WaitId::All, options).is_err() {
+        return false;
+    }
+    let is_attached = |child: &Process| !child.is_ended && getsid(Some(child.pid)) == getsid(None);
+    Process::children().is_ok_and(|children| children.iter().any(is_attached))
 }
 
 /// Kills every child of this process and waits briefly for one to exit. If this process is a

@@ -28,7 +28,7 @@ use rustix::process::{
 };
 
 use super::launch::launch;
-use super::pipes::{StreamPipe, await_closing};
+use super::pipes::{StreamPipe, await_last_words};
 use super::processes;
 use super::programs::look_up;
 use super::wire::{Answer, Blame, Command, Incoming, Request, encode, receive};
@@ -104,7 +104,7 @@ struct Child {
     pipes: [StreamPipe; 2],
     /// False for an interpreter, and for a task that is being stopped.
     may_have_last_words: Cell<bool>,
-    /// True if other processes still had its streams open when they were killed.
+    /// True if other processes may still have been writing when they were killed.
     is_cut_short: bool,
 }
 
@@ -126,7 +126,7 @@ impl Child {
     /// Lets the other processes finish their output, after the leader has exited by itself.
     fn await_last_words(&mut self) -> io::Result<()> {
         if self.may_have_last_words.replace(false) {
-            self.is_cut_short = !await_closing(&mut self.pipes)?;
+            self.is_cut_short = !await_last_words(&mut self.pipes, processes::has_attached_child)?;
         }
         Ok(())
     }

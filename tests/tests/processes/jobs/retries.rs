@@ -186,6 +186,21 @@ fn output_through_another_process_is_whole_or_has_a_notice() {
 }
 
 #[test]
+fn a_file_of_a_process_without_the_streams_is_whole_or_has_a_notice() {
+    let cluster = Cluster::small();
+    cluster.prints(
+        "submit --name late --output z -- bash -c 'exec &>/dev/null; seq 1000 > >(sleep 0.1; cat >z)'
+         remuda cat job:late/0/z | wc -l",
+        "1000\n",
+    );
+    cluster.says("submit -- bash -c 'sleep 100 &>/dev/null &'", 0, "output may be incomplete");
+    cluster.prints(
+        "run -- bash -c 'setsid sleep 100 &>/dev/null & sleep 0.1' 2>&1 | grep -c killed || true",
+        "0\n",
+    );
+}
+
+#[test]
 fn shared_results_have_an_ordered_list_and_no_task_changes_them() {
     let cluster = Cluster::small();
     cluster.prints(
