@@ -1,6 +1,6 @@
 //! Stores, fetches and lists files and folders. See `outputs.rs` for those of jobs.
 
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use client::internal::Code;
@@ -45,6 +45,10 @@ impl Cluster {
         }
         let metadata = std::fs::metadata(path)
             .map_err(|error| Error::invalid(format!("look at {}: {error}", path.display())))?;
+        if metadata.file_type().is_fifo() {
+            return Err(Error::invalid(format!("{} is a pipe", path.display()))
+                .with_hint("an upload reads twice, so write the data to a file first"));
+        }
         let client = self.client().with_replicas(*replica_count);
         let (client::Stored { pointer, report }, mut notes) = if metadata.is_dir() {
             let mut options = FolderOptions::default();
@@ -152,6 +156,14 @@ impl Cluster {
         if let Some(folder) = to.parent().filter(|it| !it.as_os_str().is_empty() && !it.is_dir()) {
             return Err(Error::invalid(format!("folder {} does not exist", folder.display())));
         }
+        if is_stream(&to) {
+            let opened = std::fs::File::options().append(true).open(&to);
+            let mut stream =
+                opened.map_err(|error| Error::cannot(format!("open {}", to.display()), &error))?;
+            let mut notes = Notes::default();
+            notes.push(Code::Incomplete, self.read_into(source, &mut stream)?);
+            return Ok(notes);
+        }
         if let Root::Job(job) = &source.root {
             return self.job(job)?.download(&source.path, &to, &mut progress);
         }
@@ -222,6 +234,16 @@ impl Cluster {
 
 pub(super) fn check_name(name: &str) -> Result<()> {
     proto::name::key(name).map(drop).map_err(|error| Error::invalid(error.to_string()))
+}
+
+/// Returns true for a device, a pipe, and a link such as `/dev/stdout`. A download must not replace these.
+fn is_stream(path: &Path) -> bool {
+    let Ok(metadata) = path.symlink_metadata() else { return false };
+    if metadata.is_symlink() {
+        let folder = path.with_file_name(".").canonicalize().unwrap_or_default();
+        return folder == Path::new("/dev") || folder.starts_with("/proc");
+    }
+    !metadata.is_file() && !metadata.is_dir()
 }
 
 /// Fails if the target path of a folder already exists.

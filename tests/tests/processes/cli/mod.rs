@@ -470,6 +470,18 @@ fn json_is_as_documented() {
 }
 
 #[test]
+fn a_download_writes_into_a_pipe_and_an_upload_refuses_one() {
+    let cluster = Cluster::start(SMALL);
+    cluster.prints(
+        "seq 2000000 >x; remuda put x x >/dev/null; submit --name one -- echo it; mkfifo pipe
+         remuda get name:x pipe & timeout 60 cmp x pipe; wait $!; test -p pipe
+         echo first >log; remuda get job:one/0/stdout /dev/fd/3 3>>log; cat log",
+        "first\nit\n",
+    );
+    cluster.says("remuda put <(echo x) y", 2, "write the data to a file first");
+}
+
+#[test]
 fn a_closed_output_pipe_is_not_an_error() {
     let cluster = Cluster::start(SMALL);
     cluster.run(&["submit", "--name", "one", "--wait", "--", "echo", "it"]).ok();
