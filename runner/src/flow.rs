@@ -80,13 +80,14 @@ pub(crate) fn run(path: &Path, flags: &Run) -> Result<(), Failure> {
     if flags.dry_run {
         return print_plan(&flow, &cluster, false);
     }
-    let slot_count = flags.jobs.unwrap_or(core_count());
+    let most_tasks = flags.jobs.unwrap_or(core_count());
     // A step that asks for more CPUs than there are runs alone.
-    let cpu_milli = (slot_count * 1_000).max(flow.most_cpu_milli());
+    let cpu_milli = (most_tasks * 1_000).max(flow.most_cpu_milli());
     let mut last = LastRun::submit(flow, path, cluster, servers)?;
     // Before the submission, it would begin tasks of an earlier run that are about to be cancelled.
     if let Some(servers) = &last.servers {
         let kept = last.labels()?;
+        let slot_count = OwnWorker::fitting_slot_count(most_tasks);
         last.worker =
             Some(OwnWorker::start(servers, &name, kept, slot_count, cpu_milli, Vec::new())?);
     }

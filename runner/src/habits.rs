@@ -62,18 +62,22 @@ pub(crate) fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {
                 && !words[..position].last().is_some_and(|word| word.starts_with('-'))
         }
         word => {
-            OPERATORS.contains(&word)
-|| ["2>/", ">/dev/", "&>/", "| "].iter().any(|start| word.starts_with(start) && position + 1 == words.len())
-// Parallel joins several words into one text.
-|| position == 0 && word.trim_end().ends_with([';', '|', '&'])
-                || position + 1 == words.len() && word.starts_with('>') && word.contains('{')
+            let is_last = position + 1 == words.len();
+            let begins_as_syntax =
+                ["2>/", ">/dev/", "&>/", "| "].iter().any(|start| word.starts_with(start))
+                    || word.starts_with('>') && word.contains('{');
+            // Parallel joins several words into one text.
+            let is_open_text = position == 0 && word.trim_end().ends_with([';', '|', '&']);
+            OPERATORS.contains(&word) || is_last && begins_as_syntax || is_open_text
         }
     };
     let Some(operator) = (0..words.len()).find(|position| is_syntax(*position)) else {
         return Ok(());
     };
     let spell = |(position, word): (usize, &String)| {
+        let is_command_text = position == 0 && !std::path::Path::new(word).exists();
         let needs_no_quotes = is_syntax(position)
+            || is_command_text
             || word == "["
             || word == "]"
             || shell::is_plain(word.replace(['{', '}', '#'], "x").as_bytes());

@@ -149,7 +149,7 @@ impl<'a> Site<'a> {
             Some(most) => most.saturating_mul(cpu_milli_per_task.max(1_000)),
             None => (core_count() * 1_000).max(cpu_milli_per_task),
         };
-        let slot_count = most_tasks.unwrap_or(core_count());
+        let slot_count = OwnWorker::fitting_slot_count(most_tasks.unwrap_or(core_count()));
         let servers = Servers::join()?;
         let worker =
             OwnWorker::start(&servers, &run_name, [].into(), slot_count, cpu_milli, inherited)?;
@@ -261,9 +261,16 @@ impl<'a> Site<'a> {
             command.mirror(tree, self.folder.components().skip(1).collect::<PathBuf>());
         }
         // The notes of a submission are about the defaults of `remuda submit`.
-        Flow::check(&[command], &|| Ok(self.cluster.clone()))?
-            .submit(&self.cluster, &mut RemoteBar::default())?;
-        Ok(())
+        let checked = Flow::check(&[command], &|| Ok(self.cluster.clone()))?;
+        match checked.submit(&self.cluster, &mut RemoteBar::default()).map_err(Failure::from) {
+            // Released masters know a new setting only by its number.
+            Err(failure) if tree.is_some() && failure.text().contains("the job has setting") => {
+                Err(failure.hint(
+                    "sending the folder needs release 0.5.0; on a shared disk, --in-place works",
+                ))
+            }
+            submitted => submitted.map(drop),
+        }
     }
 
     fn command_of(&self, tasks: &[Task]) -> remuda::Result<Command> {

@@ -101,6 +101,8 @@ catalogue! {
         TinyMemory = "tiny_memory",
         /// An option or a setting has no effect.
         IgnoredOption = "ignored_option",
+        /// A limit of this machine allows fewer tasks at once than were asked for.
+        FewerSlots = "fewer_slots",
     }
     Reuse "Earlier results" {
         /// How many tasks take earlier results, and why the others run.

@@ -7,11 +7,13 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use client::internal::Code;
 use client::{Client, private_folder};
 use node::stop::Stop;
 use proto::description::LOCAL_RUN_LABEL;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process};
 use terminal::failure::{Context, Failure};
+use terminal::output;
 use worker::FolderLifetime;
 
 use super::servers::Servers;
@@ -19,6 +21,10 @@ use crate::{child, serve};
 
 /// The first argument that makes this program such a worker. Its configuration is its standard input.
 pub const WORKER_ENTRY: &str = "--private-worker";
+
+/// The files that such a worker keeps open, by itself and for each slot. Both have some room to spare.
+const BASE_FILES: u64 = 48;
+const SLOT_FILES: u64 = 16;
 
 /// Dropping this value stops the worker.
 #[derive(Debug)]
@@ -30,6 +36,21 @@ pub struct OwnWorker {
 }
 
 impl OwnWorker {
+    /// Returns `wanted`, or fewer slots with a note if a worker could not open the files for so many.
+    pub fn fitting_slot_count(wanted: u32) -> u32 {
+        let limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+        let fitting = (limit.saturating_sub(BASE_FILES) / SLOT_FILES).max(1);
+        if fitting >= u64::from(wanted) {
+            return wanted;
+        }
+        let text = format!(
+            "only {fitting} tasks run at once instead of {wanted}, because the hard limit of open files is \
+             {limit}; see `ulimit -Hn`"
+        );
+        output::note(Code::FewerSlots, &text);
+        fitting as u32
+    }
+
     /// Starts a worker that has `name` also in its label, and the labels of `other_runs`. The calling thread
     /// must outlive it.
     pub fn start(
@@ -128,7 +149,7 @@ pub fn worker_main() -> Result<(), Failure> {
         serve::load_file(Path::new("/proc/self/fd/0"))?.settings;
     // Otherwise it serves a flow.
     config.worker.is_attached = !config.worker.inherit_env;
-    // A low limit is enough for a few slots.
+    // The run has fitted the slots to the hard limit.
     _ = node::descriptors::raise();
     let data = config.node.data.clone();
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;

@@ -105,3 +105,19 @@ fn the_index_counts_through_all_jobs_of_a_run_and_stays_after_a_resume() {
         "b1 d3\na0 c2\na0 b1 c2\n3=3 7=7\n",
     );
 }
+
+#[test]
+fn a_low_limit_of_open_files_gives_fewer_slots_and_loses_no_task() {
+    prints(
+        r#"ulimit -n 256; seq 60 | run -j0 'sleep 0.2; echo' 2>said | wc -l; cut -d, -f1 said"#,
+        "60\nnote: only 13 tasks run at once instead of 250\n",
+    );
+}
+
+#[test]
+fn the_hint_for_a_lone_redirection_is_a_command_that_works() {
+    prints(
+        r#"echo x >a; run 'wc -l {}' '>' {}.o ::: a 2>said || eval "$(sed -n 's/.*one word: remuda //p' said) ::: a"; cat a.o"#,
+        "1 a\n",
+    );
+}
