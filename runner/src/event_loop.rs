@@ -57,6 +57,8 @@ pub(crate) struct EventLoop<'a> {
     unfinished_count: usize,
     /// The bytes of the streams in all entries.
     held_bytes: u64,
+    /// True if `-k` has passed an interrupted task, whose output must come before that of the later ones.
+    has_gap: bool,
     /// The keys of adopted tasks whose files cannot be written.
     unfetched: Vec<Key>,
     is_cancelled: bool,
@@ -86,6 +88,8 @@ struct Entry {
     keys: Vec<Key>,
     live: Option<Box<Live>>,
     state: State,
+    /// True if the end of a run has ended it.
+    is_interrupted: bool,
 }
 
 enum State {
@@ -118,6 +122,7 @@ impl<'a> EventLoop<'a> {
             next_position: 0,
             unfinished_count: 0,
             held_bytes: 0,
+            has_gap: false,
             unfetched: Vec::new(),
             is_cancelled: false,
             live_due: clock.now(),
@@ -185,6 +190,7 @@ impl<'a> EventLoop<'a> {
                 while !self.jobs.is_empty() {
                     self.attend(workers.as_mut())?;
                 }
+                self.has_gap = false;
                 tasks.history = journals.read()?;
                 self.site.select_again()?;
             }
@@ -280,7 +286,15 @@ impl<'a> EventLoop<'a> {
         for (task, Task { label, keys, .. }) in tasks {
             self.entries.insert(
                 first_position + task,
-                Entry { job, task, label, keys, live: None, state: State::Unfinished },
+                Entry {
+                    job,
+                    task,
+                    label,
+                    keys,
+                    live: None,
+                    state: State::Unfinished,
+                    is_interrupted: false,
+                },
             );
             self.next_position = first_position + task + 1;
         }

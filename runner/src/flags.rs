@@ -49,6 +49,9 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, args_override_self = true)]
 #[command(override_usage = "remuda run [OPTIONS] [COMMAND]... [::: ITEM... | :::: FILE...]...")]
+// They are read only to say that they need `remuda submit`.
+#[command(mut_arg("checkpoint", |flag| flag.hide(true)))]
+#[command(mut_arg("duplicate_after", |flag| flag.hide(true)))]
 pub struct Run {
     /// Tasks at once: 8, 200%, -1, or 0 for 250 [default: all cores]
     #[arg(short, long, value_name = "N", short_alias = 'P', alias = "max-procs", allow_negative_numbers = true, value_parser = slot_count)]

@@ -197,6 +197,24 @@ impl Selection {
         Ok(())
     }
 
+    /// Names the folders of items that are sent only in part, if a pattern that tasks compute may look there.
+    pub(crate) fn note_partial_folders(&mut self, named: &BTreeSet<&Named>) {
+        if !named.iter().any(|it| it.is_word && has_computed_pattern(&it.path)) {
+            return;
+        }
+        let items = named.iter().filter(|it| !it.is_word);
+        for parent in BTreeSet::from_iter(items.filter_map(|it| it.path.parent())) {
+            let Ok(real) = self.folder.join(parent).canonicalize() else { continue };
+            let mut inside = fs::read_dir(&real).into_iter().flatten().flatten();
+            let is_missing = |it: fs::DirEntry| {
+                !is_hidden(&it.file_name()) && !self.entries.contains_key(&it.path())
+            };
+            if !real.starts_with(&self.folder) && inside.any(is_missing) {
+                self.left_out.insert(format!("the rest of {parent:?} (needs --include)"));
+            }
+        }
+    }
+
     /// Returns a reason for [`Selection::left_out`] if a path is a link that would lead to less on a worker.
     pub(crate) fn missing_target(&self, path: &Path) -> Option<String> {
         self.entries.get(path).filter(|entry| entry.is_symlink())?;
@@ -352,6 +370,18 @@ fn matches_of(folder: &Path, word: &Path) -> Vec<PathBuf> {
     // A link without a target may have a name that is a pattern itself.
     paths.retain(|path| folder.join(path).exists() && path != word);
     paths
+}
+
+/// Returns true if a text has a word such as `${f%_1.fq}_*.fq`, `"$d"/*` or `$(dirname a)/*`.
+fn has_computed_pattern(text: &Path) -> bool {
+    text.to_string_lossy().split_whitespace().any(|word| {
+        // The signs in `${f##*/}` and `$*` match no files.
+        let behind = word.rsplit_once(['}', ')']).or(word.rsplit_once('$'));
+        behind.is_some_and(|(before, rest)| {
+            let is_all_arguments = rest.starts_with('*') && word[before.len()..].starts_with('$');
+            rest.contains('*') && !is_all_arguments
+        })
+    })
 }
 
 /// Returns true if a link to this target means the worker's own file, as that of a venv to its Python.

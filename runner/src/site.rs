@@ -31,6 +31,9 @@ use crate::{batch, functions, items};
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(10);
 const RECOUNT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 
+/// How long the private servers may stall, as on a busy disk. Giving up ends the running tasks.
+const LOCAL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
+
 pub(crate) struct Site<'a> {
     flags: &'a Run,
     folder: PathBuf,
@@ -157,7 +160,7 @@ impl<'a> Site<'a> {
         Ok(Site {
             flags,
             folder: folder.to_owned(),
-            cluster: Cluster::at(servers.addresses.clone())?,
+            cluster: Cluster::at(servers.addresses.clone())?.with_timeout(LOCAL_TIMEOUT),
             slot_count: slot_count as usize,
             recount_due: None,
             limits,
@@ -255,6 +258,9 @@ impl<'a> Site<'a> {
         tasks: &[Task],
         tree: Option<FileId>,
     ) -> Result<(), Failure> {
+        if let Kind::Local { servers, .. } = &self.kind {
+            servers.check()?;
+        }
         let mut command = self.command_of(tasks)?;
         command.id(job.to_uuid()).in_place();
         if let Some(tree) = tree {

@@ -78,7 +78,10 @@ impl EventLoop<'_> {
                     open.tree.map(|tree| Origin { job: entry.job, task: entry.task, tree });
                 return origin.map_or(Ok(true), |origin| self.fetch(outputs, origin));
             }
-            _ if open.is_adopted => outputs.clear(),
+            _ if open.is_adopted => {
+                entry.is_interrupted = self.site.is_local();
+                outputs.clear();
+            }
             TaskState::Failed => {
                 open.has_failures = true;
                 let place = if self.site.is_local() {
@@ -90,7 +93,10 @@ impl EventLoop<'_> {
                 let line = last_error(self.site.cluster.client(), outputs)?;
                 self.tally.failures.add(format!("{}{place}: {how}{line}", shown(&entry.label)));
             }
-            _ => self.tally.cancelled_count += u64::from(!self.is_cancelled),
+            _ => {
+                entry.is_interrupted = self.stop.is_requested();
+                self.tally.cancelled_count += u64::from(!self.is_cancelled);
+            }
         }
         Ok(false)
     }
@@ -155,6 +161,13 @@ impl EventLoop<'_> {
                 client.task_outputs(entry.job, TaskIndex(entry.task)).or_fail()?
             }
         };
+        self.has_gap |= entry.is_interrupted && self.flags.keep_order;
+        // Only a done task with standard output still has its keys.
+        if self.has_gap && !entry.keys.is_empty() {
+            self.tally.done_count -= 1;
+            self.tally.task_count -= u64::from(self.jobs[&entry.job].is_adopted);
+            return self.release(entry.job);
+        }
         let live = entry.live.unwrap_or_default();
         for (kind, read) in STREAMS.into_iter().zip(live.streams) {
             if let Some(stream) = streams.iter().find(|stream| stream.kind == kind) {

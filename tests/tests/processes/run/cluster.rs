@@ -77,6 +77,19 @@ fn only_what_is_meant_travels() {
 }
 
 #[test]
+fn a_folder_that_is_sent_in_part_is_named_if_a_computed_pattern_may_look_there() {
+    prints(
+        "auto",
+        r#"mkdir ../data; touch ../data/a_{1,2}.fq
+        for it in 'ls ${f%_1.fq}_*.fq' 'ls "$(dirname $f)"/*' 'echo ${f##*/} "$*" *'; do
+            run "f={}; $it" ::: ../data/a_1.fq 2>&1 | grep -c 'not sent: the rest of "../data"' || true
+        done
+        run --include ../data 'f={}; ls ${f%_1.fq}_*.fq' ::: ../data/a_1.fq 2>&1 | grep -v sending"#,
+        "1\n1\n0\n../data/a_1.fq\n../data/a_2.fq\n",
+    );
+}
+
+#[test]
 fn folders_and_patterns_that_the_command_names_travel_and_missing_targets_are_named() {
     prints(
         "auto",

@@ -121,3 +121,25 @@ fn the_hint_for_a_lone_redirection_is_a_command_that_works() {
         "1 a\n",
     );
 }
+
+#[test]
+fn the_order_holds_through_an_interruption() {
+    prints(
+        r#"work='touch {}; test {} != a || test -e go || sleep 600; echo {}'
+        for signal in TERM KILL; do
+            remuda run -kj2 "$work" ::: a b c >out 2>said & await test -e c; sleep 2; kill -$signal $!; wait $! || true
+            touch go; run -k --resume "$work" ::: a b c >>out; xargs <out; rm a b c go
+        done"#,
+        "a b c\na b c\n",
+    );
+}
+
+#[test]
+fn a_run_outlasts_a_stall_of_its_master() {
+    prints(
+        r#"remuda run -j1 'echo {} >>ran; until test -e go; do sleep 0.2; done' ::: a b 2>said & await test -e ran
+        master=$(remuda dev status --dir $(find $TOP/state -name dev.toml -printf %h) | awk '/^master/ { print $2 }')
+        kill -STOP $master; sleep 35; kill -CONT $master; touch go; wait $!; xargs <ran"#,
+        "a b\n",
+    );
+}
