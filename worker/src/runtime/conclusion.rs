@@ -63,7 +63,10 @@ pub(super) fn conclude(
     if matches!(around.reads, Reads::DataLost | Reads::OwnDataLost) {
         notes.push(LACKING.to_owned());
     }
-    notes.extend(context.contact.notice(context.clock, task));
+    // No other worker takes the tasks of a local run.
+    if context.attachment.is_none() {
+        notes.extend(context.contact.notice(context.clock, task));
+    }
     let verdict = judge(end, around);
     if verdict.state == TaskState::Lost
         && let Some(trouble) = trouble.or_else(|| log_loss(task, verdict.cause).map(str::to_owned))
