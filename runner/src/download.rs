@@ -22,6 +22,7 @@ use proto::tree::ModificationTime;
 use rustix::fs::{Access, AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, utimensat};
 
 use crate::appends::{Appends, continues};
+use crate::replacing::{Writers, copy_attributes};
 use crate::selection::{Named, PYTHON_CACHE, is_hidden, is_own_stream};
 use crate::sent_trees::{Content, Sent, SentTrees};
 
@@ -79,6 +80,7 @@ pub(crate) struct Download {
     made: BTreeSet<PathBuf>,
     /// The folders from which the partial downloads of killed runs were removed.
     cleaned: BTreeSet<PathBuf>,
+    writers: Writers,
 }
 
 impl From<io::Error> for Obstacle {
@@ -128,6 +130,7 @@ impl Download {
             trees: SentTrees::default(),
             made: BTreeSet::new(),
             cleaned: BTreeSet::new(),
+            writers: Writers::new(),
             written: HashMap::new(),
         }
     }
@@ -256,6 +259,12 @@ impl Download {
                 && !is_longer
             {
                 return Err(other.conflict("written it differently", output));
+            }
+            if !keeps_content && found.is_file() {
+                if self.writers.hold(&Path::new("/").join(&in_tree)) {
+                    return Err(Obstacle::Refused("a program here has it open for writing".into()));
+                }
+                copy_attributes(path, &arrived);
             }
             // As far as this user may: anybody can keep a group of their own, and only root the owner.
             _ = lchown(&arrived, None, Some(found.gid()));

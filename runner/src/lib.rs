@@ -19,6 +19,7 @@ mod lines;
 mod other_flags;
 mod placeholder;
 mod printer;
+mod replacing;
 mod selection;
 mod sent_trees;
 mod site;

@@ -127,6 +127,18 @@ fn times_and_modes_come_home() {
 }
 
 #[test]
+fn a_changed_file_keeps_its_attributes_and_is_not_taken_from_a_writer() {
+    prints(
+        "auto",
+        r#"echo 1 | tee a log >/dev/null; python3 -c 'import os; os.setxattr("a", "user.k", b"v")'
+        run 'echo 2 >>{}' ::: a 4<a; xargs <a; python3 -c 'import os; print(os.getxattr("a", "user.k"))'
+        exec 3>>log; run 'echo 2 >>{}' ::: log 2>&1 3>&- | grep -c 'open for writing' || true
+        echo 3 >&3; xargs <log"#,
+        "1 2\nb'v'\n1\n1 3\n",
+    );
+}
+
+#[test]
 fn special_bits_and_closed_folders_are_as_after_a_loop() {
     for inputs in ["auto", "materialise"] {
         prints(
