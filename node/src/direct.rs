@@ -43,6 +43,18 @@ pub fn write_all_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
     file.write_all_at(&bytes[written..], offset + written as u64)
 }
 
+/// Syncs a file that has had direct writes, which leave little to do. Otherwise a power failure could leave
+/// it with its full size, but without its end.
+///
+/// # Errors
+/// If the disk has failed to take some of the file.
+pub fn complete(file: &File, length: u64) -> io::Result<()> {
+    if length < LEAST_BYTES as u64 {
+        return Ok(());
+    }
+    file.sync_data().or_else(|error| if is_refusal(&error) { Ok(()) } else { Err(error) })
+}
+
 /// Passes aligned copies of the blocks to `write`, each with its offset. Returns the number of bytes that were
 /// written before the file system refused.
 fn write_aligned(bytes: &[u8], write: impl Fn(&[u8], u64) -> io::Result<()>) -> io::Result<usize> {

@@ -116,7 +116,8 @@ impl Client {
             done += content.len() as u64;
             progress(FileProgress { done, whole: pieces.length().unwrap_or(done) });
         }
-        target.set_len(done).map_err(|source| ClientError::file("write", path, source))?;
+        let completed = target.set_len(done).and_then(|()| node::direct::complete(target, done));
+        completed.map_err(|source| ClientError::file("write", path, source))?;
         Ok(done)
     }
 }
