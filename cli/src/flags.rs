@@ -303,7 +303,7 @@ pub(crate) struct Get {
     /// Fetch what the last run of this flow names with `get`
     #[arg(long, value_name = "FILE", conflicts_with_all = ["source", "layouts"])]
     pub(crate) file: Option<PathBuf>,
-    /// Destination: a new file or folder, an existing folder, or s3://BUCKET/PREFIX/ [default: current folder]
+    /// Destination: a file to make or replace, a new or existing folder, or s3://BUCKET/PREFIX/ [default: current folder]
     pub(crate) to: Option<PathBuf>,
     /// Fetch an output of each done task to a path such as results/{sample}.bam, if that lacks it.
     /// OUTPUT is a file or folder of the task, or stdout [default: its file with that name or ending; all its
