@@ -18,7 +18,7 @@ use node::process::ProcessHandle;
 use proto::time::Duration;
 use rustix::fs::OFlags;
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, getsid, kill_process, kill_process_group, waitid,
+    Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
 };
 use rustix::time::{ClockId, clock_gettime};
 
@@ -48,6 +48,7 @@ struct Process {
     pid: Pid,
     parent: i32,
     group: i32,
+    session: i32,
     /// The start time, in clock ticks since boot.
     start: u64,
     resident_pages: u64,
@@ -71,6 +72,7 @@ impl Process {
             is_stopped: matches!(*fields.first()?, "T" | "t"),
             parent: fields.get(1)?.parse().ok()?,
             group: fields.get(2)?.parse().ok()?,
+            session: fields.get(3)?.parse().ok()?,
             start: fields.get(19)?.parse().ok()?,
             resident_pages: fields.get(21)?.parse().ok()?,
         })
@@ -268,15 +270,18 @@ pub fn children() -> io::Result<Vec<Pid>> {
     Ok(Process::children()?.iter().map(|child| child.pid).collect())
 }
 
-/// Returns true if a child of this process still runs in its session. A daemon has left that.
-pub(super) fn has_attached_child() -> bool {
+/// Returns true if a descendant of this process still runs in its session. A daemon has left that.
+pub(super) fn has_attached_descendant() -> bool {
     // Without `EXITED`, this fails if no child lives, which spares most tasks a walk through `/proc`.
     let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     if waitid(WaitId::All, options).is_err() {
         return false;
     }
-    let is_attached = |child: &Process| !child.is_ended && getsid(Some(child.pid)) == getsid(None);
-    Process::children().is_ok_and(|children| children.iter().any(is_attached))
+    // A parent may end during the walk, but the session stays.
+    let own = rustix::process::getpid();
+    let is_attached =
+        |it: &Process| it.pid != own && !it.is_ended && it.session == own.as_raw_nonzero().get();
+    Process::all().is_ok_and(|all| all.iter().any(is_attached))
 }
 
 /// Kills every child of this process and waits briefly for one to exit. If this process is a

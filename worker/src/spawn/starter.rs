@@ -126,7 +126,8 @@ impl Child {
     /// Lets the other processes finish their output, after the leader has exited by itself.
     fn await_last_words(&mut self) -> io::Result<()> {
         if self.may_have_last_words.replace(false) {
-            self.is_cut_short = !await_last_words(&mut self.pipes, processes::has_attached_child)?;
+            self.is_cut_short =
+                !await_last_words(&mut self.pipes, processes::has_attached_descendant)?;
         }
         Ok(())
     }
