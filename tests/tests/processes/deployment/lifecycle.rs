@@ -3,7 +3,7 @@
 
 use cluster_tests::wait::until;
 
-use crate::support::cluster::{Cluster, LONG, kill, runs};
+use crate::support::cluster::{Cluster, LONG, kill, runs, watch_end};
 use crate::support::ports::Ports;
 
 const SMALL: &[&str] =
@@ -29,11 +29,12 @@ fn a_cluster_lists_its_processes_and_stops_all_of_them() {
         let known = nodes.as_array().unwrap().iter().find(|node| node["node"] == it.node.as_str());
         assert_eq!(known.unwrap()["address"], it.address.as_str());
     }
-    let supervisor = cluster.supervisor().unwrap();
+    let has_supervisor_ended = watch_end(cluster.supervisor().unwrap());
+    let watched = Vec::from_iter(listed.iter().map(|it| (it, watch_end(it.pid.unwrap()))));
     cluster.stop();
-    assert!(!runs(supervisor));
-    for it in &listed {
-        assert!(!it.pid.is_some_and(runs), "{it:?}");
+    assert!(has_supervisor_ended());
+    for (it, has_ended) in watched {
+        assert!(has_ended(), "{it:?}");
     }
     let registry = cluster.place().join("run/remuda");
     assert_eq!(std::fs::read_dir(registry).unwrap().count(), 0);

@@ -442,6 +442,14 @@ impl Drop for Frozen {
     }
 }
 
+/// Returns a check of whether a process has ended since this call. Its ID would not tell: beside the test
+/// of fork bombs, that is reused within seconds.
+pub(crate) fn watch_end(pid: u32) -> impl Fn() -> bool {
+    let pid = rustix::process::Pid::from_raw(pid.cast_signed()).expect("no process has the ID 0");
+    let process = node::process::ProcessHandle::open(pid).expect("the process runs");
+    move || process.wait(proto::time::Duration::ZERO)
+}
+
 /// Returns true if a process is running. A zombie is not.
 pub(crate) fn runs(pid: u32) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();

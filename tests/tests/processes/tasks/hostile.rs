@@ -13,7 +13,7 @@ use cluster_tests::{Need, has};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::cluster::{Cluster, LONG, runs};
+use crate::support::cluster::{Cluster, LONG, runs, watch_end};
 use crate::support::small_disk::SmallDisk;
 
 /// A cluster without workers.
@@ -260,8 +260,9 @@ fn a_task_that_ignores_signals_is_still_killed() {
         text.trim().parse().expect("a process")
     };
     let job = submit(&cluster, &["--time-limit", "2s"], &stubborn("limit"));
+    let has_ended = watch_end(pid("limit"));
     assert_eq!(outcome(&cluster, &job), is("failed", -9, "time_limit"));
-    assert!(!runs(pid("limit")));
+    assert!(has_ended());
 
     let job = submit(&cluster, &[], &stubborn("cancelled"));
     let process = pid("cancelled");
