@@ -178,7 +178,7 @@ impl Slots {
         cancel.set_time_limit(spec.description.time_limit.unwrap_or_default());
         slot.cancel = Some(cancel.clone());
         slot.left = tasks.end - tasks.start;
-        slot.has_batch = spec.options.batch_size > 0;
+        slot.has_batch = spec.runs_in_batches();
         slot.moved_at = self.clock.now();
         if slot.left > 1 {
             self.look_at.get_or_insert(slot.moved_at + PIECE);

@@ -235,7 +235,7 @@ impl WorkerProcess {
         self.slots.iter_mut().find_map(|(&slot, piece)| {
             let tasks = piece.tasks.start + 1..piece.tasks.end;
             let is_stalled = !piece.is_cancelled && now.since(piece.began) >= STALL;
-            (is_stalled && !tasks.is_empty()).then(|| {
+            (is_stalled && !tasks.is_empty() && !piece.spec.runs_in_batches()).then(|| {
                 piece.tasks.end = tasks.start;
                 LogicEvent::TakenBack { slot, tasks }
             })

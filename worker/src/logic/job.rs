@@ -52,6 +52,13 @@ impl std::fmt::Display for InvalidJob {
 impl std::error::Error for InvalidJob {}
 
 impl JobSpec {
+    /// Returns true if the tasks of a slot are one batch. None of them is taken back, because limits count
+    /// the batch once, and its rest would start in another slot.
+    #[must_use]
+    pub fn runs_in_batches(&self) -> bool {
+        self.options.batch_size > 0
+    }
+
     /// Returns the inputs that tasks see in `$REMUDA_INPUTS`.
     pub(crate) fn data_inputs(&self) -> impl Iterator<Item = &Input> {
         // The tasks of a flow get their files from its plan.

@@ -202,7 +202,7 @@ impl<'a> Run<'a> {
     }
 
     fn runs_together(&self) -> bool {
-        self.task.spec.options.batch_size > 0
+        self.task.spec.runs_in_batches()
     }
 
     /// Makes the next batch smaller than the present one, which has failed.
