@@ -8,10 +8,15 @@ use std::fmt;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
+use proto::time::Duration;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use crate::clock::Clock;
 use crate::logic::network::Dismissal;
+
+/// The time in which a further SIGTERM is the same request. `timeout` signals its child, and then its group.
+const ECHO: Duration = Duration::from_millis(100);
 
 type OnStop = Box<dyn FnOnce() + Send>;
 
@@ -123,13 +128,19 @@ impl Stop {
         }
         let requested = stop.clone();
         std::thread::Builder::new().name("signals".into()).spawn(move || {
+            let clock = Clock::start();
+            let mut echo_end = None;
             for signal in signals.forever() {
+                if signal == SIGTERM && echo_end.is_some_and(|end| clock.now() < end) {
+                    continue;
+                }
                 if requested.is_requested() {
                     std::process::exit(128 + signal);
                 }
                 tracing::info!(signal, "stopping; a second signal ends the process at once");
                 requested.state().signal = Some(signal);
                 requested.request();
+                echo_end = (signal == SIGTERM).then(|| clock.now() + ECHO);
             }
         })?;
         Ok(stop)
@@ -211,6 +222,11 @@ mod tests {
         println!("ready");
         stop.wait();
         println!("stopping");
+        if role == "echoed" {
+            signal_hook::low_level::raise(SIGTERM).unwrap();
+            std::thread::sleep(std::time::Duration::from_millis(300));
+            println!("survived");
+        }
         if role == "polite" {
             std::process::exit(0);
         }
@@ -279,6 +295,16 @@ mod tests {
         process.expect_line("stopping");
         process.signal(rustix::process::Signal::INT);
         assert_eq!(process.child.wait().unwrap().code(), Some(128 + SIGINT));
+    }
+
+    #[test]
+    fn only_a_sigterm_that_follows_at_once_is_the_same_request() {
+        let mut process = Started::new("echoed");
+        process.expect_line("ready");
+        process.signal(rustix::process::Signal::TERM);
+        process.expect_line("survived");
+        process.signal(rustix::process::Signal::TERM);
+        assert_eq!(process.child.wait().unwrap().code(), Some(128 + SIGTERM));
     }
 
     #[test]
