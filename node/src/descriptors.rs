@@ -20,6 +20,12 @@ pub fn path_of(file: &impl AsRawFd) -> PathBuf {
 /// The soft limit that this process was started with.
 static ORIGINAL: OnceLock<Option<u64>> = OnceLock::new();
 
+/// Returns the limit that [`raise`] sets, here or in a child process.
+#[must_use]
+pub fn ceiling() -> u64 {
+    getrlimit(Resource::Nofile).maximum.unwrap_or(MOST).min(MOST)
+}
+
 /// Raises the soft limit to the hard limit.
 ///
 /// Most systems keep the soft limit low for old programs that use `select`. Child processes should
@@ -30,7 +36,7 @@ static ORIGINAL: OnceLock<Option<u64>> = OnceLock::new();
 pub fn raise() -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     ORIGINAL.get_or_init(|| limit.current);
-    let wanted = limit.maximum.unwrap_or(MOST).min(MOST);
+    let wanted = ceiling();
     match limit.current {
         Some(current) if current < wanted => {
             setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit })

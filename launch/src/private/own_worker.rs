@@ -11,7 +11,7 @@ use client::internal::Code;
 use client::{Client, private_folder};
 use node::stop::Stop;
 use proto::description::LOCAL_RUN_LABEL;
-use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process};
+use rustix::process::{Pid, Signal, kill_process};
 use terminal::failure::{Context, Failure};
 use terminal::output;
 use worker::FolderLifetime;
@@ -38,7 +38,7 @@ pub struct OwnWorker {
 impl OwnWorker {
     /// Returns `wanted`, or fewer slots with a note if a worker could not open the files for so many.
     pub fn fitting_slot_count(wanted: u32) -> u32 {
-        let limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+        let limit = node::descriptors::ceiling();
         let fitting = (limit.saturating_sub(BASE_FILES) / SLOT_FILES).max(1);
         if fitting >= u64::from(wanted) {
             return wanted;
