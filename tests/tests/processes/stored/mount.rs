@@ -119,10 +119,12 @@ impl Drop for Mounted {
         // SIGKILL ends the daemon even if it is frozen or busy.
         let _ = self.daemon.kill();
         let _ = self.daemon.wait();
-        while !self.at.as_os_str().is_empty() && is_mounted(&self.at) {
-            let unmounted = Command::new("umount").arg("-l").arg(&self.at).status();
-            if !unmounted.is_ok_and(|status| status.success()) {
-                break;
+        if !self.at.as_os_str().is_empty() {
+            // A killed daemon also leaves the mounts in its cache.
+            let cache = self.at.with_added_extension("cache");
+            let is_own = |point: &PathBuf| *point == self.at || point.starts_with(&cache);
+            for point in mount_points().into_iter().rev().filter(is_own) {
+                let _ = Command::new("umount").arg("-l").arg(point).status();
             }
         }
         if std::thread::panicking() {
@@ -131,10 +133,13 @@ impl Drop for Mounted {
     }
 }
 
-pub(crate) fn is_mounted(at: &Path) -> bool {
+fn mount_points() -> Vec<PathBuf> {
     let list = fs::read_to_string("/proc/self/mountinfo").expect("the kernel's list");
-    let at = at.to_str().expect("UTF-8");
-    list.lines().any(|line| line.split(' ').nth(4) == Some(at))
+    list.lines().filter_map(|line| line.split(' ').nth(4)).map(PathBuf::from).collect()
+}
+
+pub(crate) fn is_mounted(at: &Path) -> bool {
+    mount_points().iter().any(|point| point == at)
 }
 
 /// Runs a shell script in `folder`, asserts that it succeeds, and returns its standard output.
