@@ -134,6 +134,19 @@ def test_random_edits_run_exactly_the_calls_that_they_reach(scripts, seed):
         before = kept
 
 
+def test_a_look_at_the_stack_does_not_make_the_script_an_input(scripts):
+    script = """
+        import inspect, traceback, warnings
+        def work(n):
+            traceback.format_stack(), inspect.getframeinfo(inspect.currentframe())
+            warnings.warn("careful")
+            return os.urandom(8)
+        print(list(client.map(work, [1], name=HERE, resume="auto")))
+        """
+    assert scripts.run(script) == scripts.run(script + "# A comment.")
+    assert "agent.py" not in scripts.stderr
+
+
 @pytest.fixture
 def again(client, tmp_path):
     """Maps with reuse, and returns the results of the calls that have run."""

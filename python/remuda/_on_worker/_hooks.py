@@ -36,6 +36,9 @@ _UNSEEN_EVENTS = {
 # The functions of the standard library that show their caller a file's times.
 _GIVE_TIMES = ("stat", "lstat", "getmtime", "getctime")
 
+# These read source files only to quote a line in a message.
+_QUOTE_SOURCE = ("traceback", "warnings", "_py_warnings")
+
 # It stays without a hook.
 _read_link = os.readlink
 
@@ -80,6 +83,17 @@ def _imports_library(caller: types.FrameType) -> bool:
     return any(
         frame.f_code.co_name == "<module>" and not is_users(frame) for frame in stack(caller)
     )
+
+
+def _looks_for_source(kind: str, caller: types.FrameType) -> bool:
+    """True for Python's own looks at the files of the stack, as in `import torch`. Code has its own digest."""
+    frame: types.FrameType | None = caller
+    while frame and is_standard(frame):
+        module = frame.f_globals.get("__name__")
+        if module in _QUOTE_SOURCE or (module == "inspect" and kind == _reads.STATUS):
+            return True
+        frame = frame.f_back
+    return False
 
 
 def _positional(arguments: tuple[Any, ...], keywords: dict[str, Any]) -> tuple[Any, ...]:
@@ -183,7 +197,7 @@ class Hooks:
             setattr(accessor, name, wrapper)
 
     def _on_path(self, kind: str, caller: types.FrameType, path: Any = None, *_: object) -> None:
-        if isinstance(path, (str, bytes, os.PathLike)):
+        if isinstance(path, (str, bytes, os.PathLike)) and not _looks_for_source(kind, caller):
             path = os.fsdecode(path)
             # After a link, `..` leads elsewhere than the text says.
             absolute = os.path.realpath(path) if ".." in path else os.path.abspath(path)
