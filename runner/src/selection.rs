@@ -197,22 +197,32 @@ impl Selection {
         Ok(())
     }
 
-    /// Names the folders of items that are sent only in part, if a pattern that tasks compute may look there.
-    pub(crate) fn note_partial_folders(&mut self, named: &BTreeSet<&Named>) {
+    /// Refuses a pattern that tasks compute, if it may look into a folder of which only items are sent.
+    /// It would match fewer files there than here.
+    pub(crate) fn check_patterns(&self, named: &BTreeSet<&Named>) -> Result<(), Failure> {
         if !named.iter().any(|it| it.is_word && has_computed_pattern(&it.path)) {
-            return;
+            return Ok(());
         }
+        let real_path = |path: &Path| self.folder.join(path).canonicalize().ok();
+        let included = Vec::from_iter(self.included.iter().filter_map(|it| real_path(&it.path)));
         let items = named.iter().filter(|it| !it.is_word);
         for parent in BTreeSet::from_iter(items.filter_map(|it| it.path.parent())) {
-            let Ok(real) = self.folder.join(parent).canonicalize() else { continue };
-            let mut inside = fs::read_dir(&real).into_iter().flatten().flatten();
+            let Some(real) = real_path(parent) else { continue };
+            // With `--include`, the user has said what the tasks need there.
+            let is_settled = real.starts_with(&self.folder)
+                || included.iter().any(|it| it.starts_with(&real) || real.starts_with(it));
             let is_missing = |it: fs::DirEntry| {
                 !is_hidden(&it.file_name()) && !self.entries.contains_key(&it.path())
             };
-            if !real.starts_with(&self.folder) && inside.any(is_missing) {
-                self.left_out.insert(format!("the rest of {parent:?} (needs --include)"));
+            if !is_settled && fs::read_dir(&real).into_iter().flatten().flatten().any(is_missing) {
+                let text = format!(
+                    "the command has a pattern that may look into {parent:?}, but only the items are sent from there"
+                );
+                return Err(Failure::usage(text)
+                    .hint("--include that folder, or those of its files that the tasks need"));
             }
         }
+        Ok(())
     }
 
     /// Returns a reason for [`Selection::left_out`] if a path is a link that would lead to less on a worker.

@@ -77,15 +77,18 @@ fn only_what_is_meant_travels() {
 }
 
 #[test]
-fn a_folder_that_is_sent_in_part_is_named_if_a_computed_pattern_may_look_there() {
+fn a_computed_pattern_is_refused_if_it_may_look_into_a_folder_that_is_sent_in_part() {
     prints(
         "auto",
         r#"mkdir ../data; touch ../data/a_{1,2}.fq
         for it in 'ls ${f%_1.fq}_*.fq' 'ls "$(dirname $f)"/*' 'echo ${f##*/} "$*" *'; do
-            run "f={}; $it" ::: ../data/a_1.fq 2>&1 | grep -c 'not sent: the rest of "../data"' || true
+            run "f={}; $it" ::: ../data/a_1.fq >/dev/null 2>../said || echo $? $(grep -c 'look into "../data"' ../said)
         done
-        run --include ../data 'f={}; ls ${f%_1.fq}_*.fq' ::: ../data/a_1.fq 2>&1 | grep -v sending"#,
-        "1\n1\n0\n../data/a_1.fq\n../data/a_2.fq\n",
+        touch ../data/other
+        for it in ../data ../data/a_2.fq; do
+            run --include $it 'f={}; echo ${f%_1.fq}_*.fq' ::: ../data/a_1.fq 2>&1 | grep -v sending
+        done"#,
+        "2 1\n2 1\n../data/a_1.fq ../data/a_2.fq\n../data/a_1.fq ../data/a_2.fq\n",
     );
 }
 
