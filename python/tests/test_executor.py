@@ -47,13 +47,20 @@ def cpython(name):
     return getattr(importlib.import_module(f"{package.__name__}.{MODULES[name]}"), name)
 
 
+def take_cpython_modules():
+    """Debian's count as local modules in another Python, so the jobs of all other tests would carry them."""
+    return {name: sys.modules.pop(name) for name in list(sys.modules) if name.startswith("test.")}
+
+
 @pytest.fixture(autouse=True)
 def by_value():
     """Workers may lack CPython's tests."""
+    sys.modules.update(CPYTHON_MODULES)
     package = sys.modules["test.test_concurrent_futures"]
     cloudpickle.register_pickle_by_value(package)
     yield
     cloudpickle.unregister_pickle_by_value(package)
+    CPYTHON_MODULES.update(take_cpython_modules())
 
 
 @pytest.mark.usefixtures("cluster")
@@ -115,6 +122,7 @@ class TestShutdown(Case, cpython("ExecutorShutdownTest")):
 
 
 del Case
+CPYTHON_MODULES = take_cpython_modules()
 
 
 def test_a_script_waits_for_its_executor_at_exit(scripts, tmp_path):
