@@ -266,6 +266,11 @@ impl Network {
         self.credentials.as_ref()
     }
 
+    /// See [`Sessions::trust_masters`].
+    pub fn trust_masters(&mut self, addresses: &str) {
+        self.sessions.trust_masters(addresses);
+    }
+
     /// See [`Sessions::access`].
     #[must_use]
     pub fn access(&self) -> Option<&AccessList> {

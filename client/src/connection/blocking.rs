@@ -417,8 +417,8 @@ impl Client {
         }
     }
 
-    /// Internal. Adds addresses of masters, with commas between them. A client that has made no request
-    /// yet knows only those that it was given.
+    /// Internal. Adds addresses of masters, with commas between them, and trusts their keys. A client that
+    /// has made no request yet knows only those that it was given.
     #[doc(hidden)]
     pub fn learn_masters(&self, addresses: &str) {
         // A client that has stopped needs none.

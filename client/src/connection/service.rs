@@ -388,7 +388,10 @@ impl Service {
             Command::IsBeside(block, reply) => {
                 reply.complete(self.client.transfer_mut().is_beside(block))
             }
-            Command::LearnMasters(addresses) => self.client.session_mut().learn_masters(&addresses),
+            Command::LearnMasters(addresses) => {
+                self.network.trust_masters(&addresses);
+                self.client.session_mut().learn_masters(&addresses);
+            }
             Command::Share(worker, address) => {
                 self.client.transfer_mut().share_blocks(worker, address)
             }

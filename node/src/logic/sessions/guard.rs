@@ -69,6 +69,13 @@ impl Sessions {
         self.guard.as_mut()?.named.take()
     }
 
+    /// Trusts the keys in these addresses, which a master has named. They have commas between them.
+    pub fn trust_masters(&mut self, addresses: &str) {
+        if let Some(guard) = &mut self.guard {
+            guard.masters.extend(addresses.split(',').filter_map(key_of));
+        }
+    }
+
     /// Sets the access list from a master's replicated state.
     pub fn set_access(&mut self, index: LogIndex, permits: &[Permit]) {
         self.update_access(|list| list.replace(index, permits));
@@ -129,8 +136,8 @@ impl Sessions {
         if tier != Role::Master {
             return Ok((Some(permit), String::new()));
         }
-        guard.masters.extend(masters.split(',').filter_map(key_of));
         guard.named = Some(masters.clone());
+        self.trust_masters(&masters);
         Ok((Some(permit), masters))
     }
 

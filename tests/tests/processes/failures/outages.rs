@@ -3,6 +3,7 @@
 use cluster_tests::needs::{Need, has};
 use rustix::process::Signal;
 
+use crate::support::cluster::{Cluster, kill};
 use crate::support::lab::{DISK_BYTES, Equipment, Lab};
 use crate::support::small_disk::SmallDisk;
 
@@ -208,6 +209,16 @@ fn a_failed_read_costs_only_its_reader_an_attempt() {
         );
         lab.site.prints("sort runs", "0\n1\n");
     }
+}
+
+#[test]
+fn a_worker_of_a_closed_cluster_stores_outputs_after_the_master_that_invited_it_has_died() {
+    let shape =
+        ["--closed", "--balancers", "1", "--storage", "1", "--workers", "1", "--no-restart"];
+    let cluster = Cluster::start(&shape);
+    kill(cluster.tier("master")[0].pid.unwrap());
+    let counted = cluster.shell("remuda logs $(remuda submit --wait -- seq 200000) | wc -l");
+    assert_eq!(counted.ok().trim(), "200000");
 }
 
 #[test]
