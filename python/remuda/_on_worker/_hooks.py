@@ -36,7 +36,7 @@ _UNSEEN_EVENTS = {
 # The functions of the standard library that show their caller a file's times.
 _GIVE_TIMES = ("stat", "lstat", "getmtime", "getctime")
 
-# These read source files only to quote a line in a message.
+# These read source files only to quote a line in a message. Code counts by its own digest.
 _QUOTE_SOURCE = ("traceback", "warnings", "_py_warnings")
 
 # It stays without a hook.
@@ -86,7 +86,7 @@ def _imports_library(caller: types.FrameType) -> bool:
 
 
 def _looks_for_source(kind: str, caller: types.FrameType) -> bool:
-    """True for Python's own looks at the files of the stack, as in `import torch`. Code has its own digest."""
+    """True for Python's own looks at the files of the stack, which `import torch` makes."""
     frame: types.FrameType | None = caller
     while frame and is_standard(frame):
         module = frame.f_globals.get("__name__")
