@@ -78,6 +78,10 @@ impl Traced {
             let said = traced.cluster.run(&["nodes", "--json"]);
             (said.exit == 0).then_some(())
         });
+        // The first master answers before the others are started.
+        until("all processes", LONG, || {
+            traced.cluster.status().iter().all(|process| process.pid.is_some()).then_some(())
+        });
         traced
     }
 
