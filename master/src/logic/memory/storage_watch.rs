@@ -45,8 +45,11 @@ pub(crate) enum StorageProposal {
 /// The last report of a node.
 #[derive(Clone, Copy, Debug)]
 struct LastReport {
-    /// The time of the last report, or when the leader first saw the node among the members.
+    /// The start of the silence: the last report, a stall of the leader, or when the leader first
+    /// saw the node among the members.
     at: Instant,
+    /// The time when the last report arrived.
+    arrived: Option<Instant>,
     /// The reporting store and its progress.
     report: Option<(StoreId, StorageProgress)>,
 }
@@ -134,7 +137,8 @@ impl StorageWatch {
         }
         let unrepaired = |it: StorageProgress| it.damaged_count.saturating_sub(it.mended_count);
         self.has_new_damage |= unrepaired(progress) > unrepaired(self.progress(node, store));
-        self.heard.insert(node, LastReport { at: now, report: Some((store, progress)) });
+        let report = Some((store, progress));
+        self.heard.insert(node, LastReport { at: now, arrived: Some(now), report });
         let passed = RingVersion(progress.passed_version);
         if rings.needs_replica_check(node, store, passed) {
             self.passes.insert(node, (store, passed));
@@ -250,7 +254,7 @@ impl StorageWatch {
         // Include the nodes that wait for a version, because draining an older version may depend
         // on them.
         for place in rings.expected() {
-            let fresh = LastReport { at: now, report: None };
+            let fresh = LastReport { at: now, arrived: None, report: None };
             let silence = now.since(self.heard.entry(place.node).or_insert(fresh).at);
             count += 1;
             self.longest_silence = self.longest_silence.max(silence);
@@ -291,6 +295,11 @@ impl StorageWatch {
     /// Returns true if the node reported so recently that it may still accept blocks.
     pub(crate) fn has_lease(&self, node: NodeId) -> bool {
         self.silence(node).is_some_and(|silence| silence < self.lease())
+    }
+
+    /// Returns true if a report of the node has arrived after `time`.
+    pub(crate) fn has_reported_after(&self, node: NodeId, time: Instant) -> bool {
+        self.heard.get(&node).and_then(|it| it.arrived).is_some_and(|arrived| arrived > time)
     }
 
     /// Returns the time since a node's last report, or `None` if it never reported to this leader.

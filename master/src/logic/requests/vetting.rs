@@ -171,9 +171,7 @@ impl Master {
     fn irreplaceable(&self, address: &str, by: &Introduction, since: Instant) -> Option<NodeId> {
         let cluster = self.cluster();
         let is_present = |node: NodeId| {
-            let has_reported =
-                self.storage.silence(node).is_some_and(|it| it < self.now.since(since));
-            has_reported && self.storage.has_lease(node)
+            self.storage.has_reported_after(node, since) && self.storage.has_lease(node)
         };
         let had_the_place = |node: &NodeId| {
             let known =

@@ -140,6 +140,24 @@ fn a_new_or_stalled_leader_gives_the_full_grace_period() {
 }
 
 #[test]
+fn neither_a_late_tick_nor_a_stall_makes_a_report_newer() {
+    let mut watched = Watched::new(3);
+    watched.tick();
+    watched.pass_time(1, &[1, 2]);
+    let since = watched.now + Duration::from_millis(1);
+    for pause in [Duration::from_millis(50), STALL] {
+        watched.now += pause;
+        watched.report(1, 0);
+        let reporters = |watched: &Watched| {
+            [1, 2, 3].map(|node| watched.watch.has_reported_after(NodeId(node), since))
+        };
+        assert_eq!(reporters(&watched), [true, false, false]);
+        watched.tick();
+        assert_eq!(reporters(&watched), [true, false, false]);
+    }
+}
+
+#[test]
 fn replica_checks_are_batched_with_one_entry_in_flight() {
     let mut watched = Watched::new(3);
     watched.tick();
