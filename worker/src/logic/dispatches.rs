@@ -1,5 +1,7 @@
 //! Handles dispatches, recalls and kill orders from balancers, and returns tasks to them.
 
+use std::collections::BTreeSet;
+
 use node::logic::network::{Link, NetworkEffect, Peer};
 use node::logic::ranges::range_of;
 use node::logic::refusal::Refusal;
@@ -180,12 +182,21 @@ impl Worker {
         if self.storing.trouble().is_some() && kills.clone().next().is_some() {
             self.drop_outputs(Cause::Cancelled, is_killed);
         }
+        let mut thinned_jobs = BTreeSet::new();
         for run in kills {
             let job = run.job_uuid.into();
             let tasks = range_of(run);
-            self.held.recall(job, &tasks, run.attempt);
+            if !self.held.recall(job, &tasks, run.attempt).is_empty() {
+                thinned_jobs.insert(job);
+            }
             let slots = self.held.kill(job, &tasks, run.attempt);
             effects.extend(slots.into_iter().map(|slot| Effect::Cancel { slot }));
+        }
+        // A batch with a gap would start in two slots, and a limit has counted one.
+        let may_have_gap =
+            |run: &WaitingRun| run.spec.runs_in_batches() && thinned_jobs.contains(&run.spec.job);
+        if !thinned_jobs.is_empty() && self.held.waiting().any(may_have_gap) {
+            self.return_waiting(network);
         }
         for run in orders {
             let job = run.job_uuid.into();

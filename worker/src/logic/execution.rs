@@ -235,14 +235,16 @@ impl Worker {
     }
 
     /// Requeues the `wanted` tasks that a slot did not start. Returns them to the balancers instead
-    /// if the worker is stopping or drained, its disk is full, or the slot must make room.
+    /// if the worker is stopping or drained, its disk is full, or the slot must make room. So goes
+    /// the rest of a batch: only the balancers know whether a limit allows each of its parts.
     fn wait_again(
         &mut self,
         started: &Started,
         wanted: Vec<Range<u64>>,
         network: &mut Vec<NetworkEffect>,
     ) {
-        if self.is_leaving() || self.is_short_of_space || started.goes_back() {
+        let takes_no_tasks = self.is_leaving() || self.is_short_of_space;
+        if takes_no_tasks || started.goes_back() || started.spec.runs_in_batches() {
             let job = started.spec.job;
             let run = |tasks| task_run(job, tasks, started.attempt, 0);
             let returned: Vec<_> = wanted.iter().map(run).collect();

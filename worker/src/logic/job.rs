@@ -52,8 +52,7 @@ impl std::fmt::Display for InvalidJob {
 impl std::error::Error for InvalidJob {}
 
 impl JobSpec {
-    /// Returns true if the tasks of a slot are one batch. None of them is taken back, because limits count
-    /// the batch once, and its rest would start in another slot.
+    /// Returns true if the tasks of a slot are one batch. It runs whole, and limits count it once.
     #[must_use]
     pub fn runs_in_batches(&self) -> bool {
         self.options.batch_size > 0

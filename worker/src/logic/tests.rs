@@ -229,6 +229,22 @@ fn a_cancelled_slot_requeues_the_tasks_that_were_not_killed() {
 }
 
 #[test]
+fn the_parts_of_a_batch_around_a_cancelled_task_go_back_to_the_balancers() {
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &Dispatch { attempt: 9, batch_size: 10, ..dispatch(0..30) }.record());
+    assert_eq!(fixture.started(), [(0, 0..10), (1, 10..20)]);
+    let kill = |task| [task_run(JOB, &(task..task + 1), 9, Order::Kill.to_wire())];
+
+    fixture.heartbeat_reply(PRIMARY, EPOCH, 1, &kill(25));
+    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(20..25, 9, 0), (26..30, 9, 0)]);
+
+    fixture.heartbeat_reply(PRIMARY, EPOCH, 1, &kill(5));
+    fixture.handle(Event::Ended { ends: Vec::new(), given_up: vec![0] });
+    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(0..5, 9, 0), (6..10, 9, 0)]);
+    assert_eq!(fixture.started(), []);
+}
+
+#[test]
 fn tasks_after_a_long_one_move_to_another_slot_or_are_returned() {
     let mut fixture = two_pieces();
     fixture.handle(Event::TakenBack { slot: 0, tasks: 103..120 });

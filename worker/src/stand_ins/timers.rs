@@ -27,6 +27,7 @@ struct Piece {
     /// The start of the first task.
     began: Instant,
     is_cancelled: bool,
+    is_batch: bool,
 }
 
 #[derive(Debug, Default)]
@@ -42,8 +43,10 @@ impl Timers {
     ) {
         let variable = job.0.description.environment.iter().find(|(name, _)| name == LONG_FROM);
         let long_from = variable.and_then(|(_, it)| it.parse().ok()).unwrap_or(u64::MAX);
-        self.0
-            .insert(slot, Piece { noop: job.1, long_from, tasks, began: now, is_cancelled: false });
+        let is_batch = job.0.runs_in_batches();
+        let piece =
+            Piece { noop: job.1, long_from, tasks, began: now, is_cancelled: false, is_batch };
+        self.0.insert(slot, piece);
     }
 
     pub(super) fn cancel(&mut self, slot: u32) {
@@ -97,6 +100,6 @@ impl Piece {
 
     /// Returns the time at which the tasks behind the first are taken back.
     fn stall(&self) -> Option<Instant> {
-        (self.tasks.end - self.tasks.start > 1).then_some(self.began + STALL)
+        (self.tasks.end - self.tasks.start > 1 && !self.is_batch).then_some(self.began + STALL)
     }
 }

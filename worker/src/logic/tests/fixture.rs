@@ -2,6 +2,7 @@
 //!
 //! See `segments.rs` for the scripted storage node.
 
+use proto::description::{FullDescription, Options};
 use proto::ids::{LogIndex, MachineId};
 use proto::segment::{AccountingEntry, OutputContent};
 use proto::status::{OutputKind, ProgramKind, Role};
@@ -25,11 +26,20 @@ pub(super) struct Dispatch {
     pub(super) group: u64,
     pub(super) incarnation: u64,
     pub(super) cpu_milli: u32,
+    pub(super) batch_size: u32,
 }
 
 pub(super) fn dispatch(tasks: Range<u64>) -> Dispatch {
-    let (attempt, epoch, assignment) = (EPOCH << 32 | 1, EPOCH, ASSIGNMENT);
-    Dispatch { tasks, attempt, epoch, assignment, group: 1, incarnation: 7, cpu_milli: 1_000 }
+    Dispatch {
+        tasks,
+        attempt: EPOCH << 32 | 1,
+        epoch: EPOCH,
+        assignment: ASSIGNMENT,
+        group: 1,
+        incarnation: 7,
+        cpu_milli: 1_000,
+        batch_size: 0,
+    }
 }
 
 impl Dispatch {
@@ -49,6 +59,9 @@ impl Dispatch {
             program_kind: ProgramKind::Described.to_wire(),
             ..WorkerRequest::default()
         };
+        let mut options = Options::default();
+        options.batch_size = self.batch_size;
+        let description = FullDescription::new(description, &options);
         encode(&request, &[b"", b"", &description.encode().unwrap()])
     }
 }

@@ -192,7 +192,7 @@ impl<'a> Run<'a> {
     ) -> Result<Ending, RunError> {
         (self.long_call, self.is_fresh) = (None, is_fresh);
         self.load(interpreter);
-        self.send_batch(interpreter, !is_fresh || self.runs_together())?;
+        self.send_batch(interpreter, !is_fresh || self.task.spec.runs_in_batches())?;
         let ending = self.follow(interpreter, wake)?;
         if is_fresh {
             interpreter.end(self.context, false, wake)?;
@@ -201,13 +201,9 @@ impl<'a> Run<'a> {
         Ok(ending)
     }
 
-    fn runs_together(&self) -> bool {
-        self.task.spec.runs_in_batches()
-    }
-
     /// Makes the next batch smaller than the present one, which has failed.
     fn narrow(&mut self) {
-        if self.runs_together() {
+        if self.task.spec.runs_in_batches() {
             let first = self.task.index.0;
             self.following.bisection().note_failure(first..first + 1 + self.claimed);
         }
@@ -235,7 +231,7 @@ impl<'a> Run<'a> {
         self.give_back();
         self.claimed = if may_claim { self.following.claim() } else { 0 };
         let mut count = (1 + self.claimed).min(self.following.bisection().limit(self.task.index.0));
-        let space = if self.runs_together() { JOINT_BATCH_BYTES } else { BATCH_BYTES };
+        let space = if self.task.spec.runs_in_batches() { JOINT_BATCH_BYTES } else { BATCH_BYTES };
         // The items of a retry are consecutive only within one of its runs.
         let mut runs = description.retry.iter().flat_map(|retry| &retry.tasks);
         if let Some(run) = runs.find(|run| run.contains(&first)) {
@@ -299,7 +295,7 @@ impl<'a> Run<'a> {
                 continue;
             }
             if is_late && self.long_call.is_none() {
-                if !self.runs_together() {
+                if !self.task.spec.runs_in_batches() {
                     self.give_back();
                 }
                 self.list(interpreter);
@@ -634,7 +630,7 @@ impl<'a> Run<'a> {
         }
         interpreter.end(self.context, cause == Cause::TimeLimit, wake)?;
         self.narrow();
-        self.must_repeat = self.runs_together()
+        self.must_repeat = self.task.spec.runs_in_batches()
             && self.claimed > 0
             && ![Cause::InputFailed, Cause::DiskFull].contains(&cause);
         self.give_back();
