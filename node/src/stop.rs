@@ -219,11 +219,14 @@ mod tests {
             return;
         };
         let stop = Stop::on_signals().unwrap();
+        if role == "echoed" {
+            // From the thread of signals, so that it comes at once on a busy machine too.
+            stop.on_request(|| signal_hook::low_level::raise(SIGTERM).unwrap());
+        }
         println!("ready");
         stop.wait();
         println!("stopping");
         if role == "echoed" {
-            signal_hook::low_level::raise(SIGTERM).unwrap();
             std::thread::sleep(std::time::Duration::from_millis(300));
             println!("survived");
         }
