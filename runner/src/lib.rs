@@ -6,6 +6,7 @@
 
 mod appends;
 mod batch;
+mod computed_patterns;
 mod download;
 mod event_loop;
 mod flags;

@@ -13,6 +13,8 @@ use std::path::{Component, Path, PathBuf};
 use node::pattern::Pattern;
 use terminal::failure::{Context, Failure};
 
+use crate::computed_patterns::has_computed_pattern;
+
 /// The most that is sent without `--allow-large`.
 const MOST_BYTES: u64 = 1 << 30;
 const MOST_ENTRIES: usize = 100_000;
@@ -200,7 +202,7 @@ impl Selection {
     /// Refuses a pattern that tasks compute, if it may look into a folder of which only items are sent.
     /// It would match fewer files there than here.
     pub(crate) fn check_patterns(&self, named: &BTreeSet<&Named>) -> Result<(), Failure> {
-        if !named.iter().any(|it| it.is_word && has_computed_pattern(&it.path)) {
+        if !named.iter().any(|it| it.is_word && has_computed_pattern(&it.path.to_string_lossy())) {
             return Ok(());
         }
         let real_path = |path: &Path| self.folder.join(path).canonicalize().ok();
@@ -208,18 +210,19 @@ impl Selection {
         let items = named.iter().filter(|it| !it.is_word);
         for parent in BTreeSet::from_iter(items.filter_map(|it| it.path.parent())) {
             let Some(real) = real_path(parent) else { continue };
-            // With `--include`, the user has said what the tasks need there.
-            let is_settled = real.starts_with(&self.folder)
-                || included.iter().any(|it| it.starts_with(&real) || real.starts_with(it));
+            let is_sent_whole =
+                real.starts_with(&self.folder) || included.iter().any(|it| real.starts_with(it));
             let is_missing = |it: fs::DirEntry| {
                 !is_hidden(&it.file_name()) && !self.entries.contains_key(&it.path())
             };
-            if !is_settled && fs::read_dir(&real).into_iter().flatten().flatten().any(is_missing) {
+            if !is_sent_whole && fs::read_dir(&real).into_iter().flatten().flatten().any(is_missing)
+            {
                 let text = format!(
                     "the command has a pattern that may look into {parent:?}, but only the items are sent from there"
                 );
-                return Err(Failure::usage(text)
-                    .hint("--include that folder, or those of its files that the tasks need"));
+                return Err(Failure::usage(text).hint(
+                    "--include that folder, or name the files in the command without a pattern",
+                ));
             }
         }
         Ok(())
@@ -380,18 +383,6 @@ fn matches_of(folder: &Path, word: &Path) -> Vec<PathBuf> {
     // A link without a target may have a name that is a pattern itself.
     paths.retain(|path| folder.join(path).exists() && path != word);
     paths
-}
-
-/// Returns true if a text has a word such as `${f%_1.fq}_*.fq`, `"$d"/*` or `$(dirname a)/*`.
-fn has_computed_pattern(text: &Path) -> bool {
-    text.to_string_lossy().split_whitespace().any(|word| {
-        // The signs in `${f##*/}` and `$*` match no files.
-        let behind = word.rsplit_once(['}', ')']).or(word.rsplit_once('$'));
-        behind.is_some_and(|(before, rest)| {
-            let is_all_arguments = rest.starts_with('*') && word[before.len()..].starts_with('$');
-            rest.contains('*') && !is_all_arguments
-        })
-    })
 }
 
 /// Returns true if a link to this target means the worker's own file, as that of a venv to its Python.
