@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use node::logic::network::{Link, NetworkEffect, NetworkEvent};
 use node::logic::pace::{WRITERS_PER_S, paced};
 use proto::ids::NodeId;
+use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
 use crate::logic::effects::Effect;
@@ -41,11 +42,21 @@ struct Probe {
     wanted: Instant,
     /// The time when the next link is opened.
     due: Instant,
-    /// The open link, and the time when it has failed.
-    link: Option<(Link, Instant)>,
+    /// The time when the probe in flight has failed.
+    deadline: Option<Instant>,
+    link: Option<Link>,
 }
 
 type Target = (NodeId, String);
+
+impl Probe {
+    fn close(&mut self, links: &mut BTreeMap<Link, Target>, effects: &mut Vec<Effect>) {
+        if let Some(link) = self.link.take() {
+            links.remove(&link);
+            effects.push(NetworkEffect::Close { link }.into());
+        }
+    }
+}
 
 /// The probes of one master.
 #[derive(Debug, Default)]
@@ -69,18 +80,24 @@ impl Probes {
         effects: &mut Vec<Effect>,
     ) -> (Reach, Instant) {
         let target = (node, address.to_owned());
-        let new = Probe { reach: Reach::Unknown, began: now, wanted: now, due: now, link: None };
-        let probe = self.probes.entry(target.clone()).or_insert(new);
+        let probe = self.probes.entry(target.clone()).or_insert(Probe {
+            reach: Reach::Unknown,
+            began: now,
+            wanted: now,
+            due: now,
+            deadline: None,
+            link: None,
+        });
         probe.wanted = now;
-        if let Some((link, _)) = probe.link.take_if(|(_, until)| now >= *until) {
+        if probe.deadline.take_if(|deadline| now >= *deadline).is_some() {
             probe.reach = Reach::Unreachable;
-            self.links.remove(&link);
-            effects.push(NetworkEffect::Close { link }.into());
+            probe.close(&mut self.links, effects);
         }
         if probe.link.is_none() && now >= probe.due {
             self.opened = self.opened.wrapping_add(1);
             let link = Link(FIRST_LINK | self.opened);
-            probe.link = Some((link, now + paced(TIMEOUT, self.worker_count, WRITERS_PER_S)));
+            probe.link = Some(link);
+            probe.deadline.get_or_insert(now + paced(TIMEOUT, self.worker_count, WRITERS_PER_S));
             self.links.insert(link, target);
             effects.push(NetworkEffect::Open { link, address: address.to_owned() }.into());
         }
@@ -107,14 +124,24 @@ impl Probes {
         else {
             return false;
         };
-        // A refusal, or another node at the address, ends in the timeout.
-        if let NetworkEvent::Connected { sender, .. } = event
-            && let Some(target) = self.links.get(&link).filter(|(node, _)| *node == sender.node)
+        if let Some(target) = self.links.get(&link)
             && let Some(probe) = self.probes.get_mut(target)
         {
-            (probe.reach, probe.due, probe.link) = (Reach::Reached, now + INTERVAL, None);
-            self.links.remove(&link);
-            effects.push(NetworkEffect::Close { link }.into());
+            match event {
+                NetworkEvent::Connected { sender, .. } if sender.node == target.0 => {
+                    probe.reach = Reach::Reached;
+                    probe.due = now + INTERVAL;
+                    probe.deadline = None;
+                    probe.close(&mut self.links, effects);
+                }
+                // A new node refuses everybody until its access list arrives, which the probe may
+                // overtake. The next request opens another link.
+                NetworkEvent::Refused { code: ErrorCode::Unavailable, .. } => {
+                    probe.close(&mut self.links, effects);
+                }
+                // Another refusal, or another node at the address, ends in the timeout.
+                _ => {}
+            }
         }
         link.0 >= FIRST_LINK
     }
@@ -126,9 +153,76 @@ impl Probes {
         }
         self.tidy_due = now + Duration::from_secs(1);
         let unwanted = self.probes.extract_if(.., |_, probe| now >= probe.wanted + UNWANTED);
-        for (link, _) in unwanted.filter_map(|(_, probe)| probe.link) {
-            self.links.remove(&link);
-            effects.push(NetworkEffect::Close { link }.into());
+        for (_, mut probe) in unwanted {
+            probe.close(&mut self.links, effects);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use node::logic::network::{Peer, Sender};
+    use proto::ids::{ClusterId, Incarnation, LogIndex};
+    use proto::status::Role;
+
+    use super::*;
+
+    const NODE: NodeId = NodeId(7);
+
+    /// Asks at a time in milliseconds. Returns the result, and the link that was opened.
+    fn ask(probes: &mut Probes, at_ms: u64) -> (Reach, Option<Link>) {
+        let mut effects = Vec::new();
+        let (reach, _) = probes.reach(Instant(at_ms * 1_000), NODE, "there", &mut effects);
+        let opened = effects.iter().find_map(|effect| match effect {
+            Effect::Network(NetworkEffect::Open { link, .. }) => Some(*link),
+            _ => None,
+        });
+        (reach, opened)
+    }
+
+    fn refuse_for_now(probes: &mut Probes, link: Option<Link>) {
+        let link = link.expect("a new link");
+        let event = NetworkEvent::Refused { link, code: ErrorCode::Unavailable, text: "".into() };
+        assert!(probes.handle(Instant(0), &event, &mut Vec::new()));
+    }
+
+    #[test]
+    fn a_node_that_was_not_ready_is_tried_again_before_the_timeout() {
+        let mut probes = Probes::default();
+        let (_, first) = ask(&mut probes, 0);
+        refuse_for_now(&mut probes, first);
+        let (reach, second) = ask(&mut probes, 100);
+        assert_eq!(reach, Reach::Unknown);
+        let link = second.expect("a new link");
+        let sender = Sender {
+            peer: Peer::Link(link),
+            node: NODE,
+            role: Role::Storage,
+            incarnation: Incarnation(1),
+            permit: None,
+        };
+        let connected = NetworkEvent::Connected {
+            link,
+            sender,
+            cluster: ClusterId(1),
+            applied_index: LogIndex(0),
+            revived_index: LogIndex(0),
+            window: 1,
+            masters: String::new(),
+            again: false,
+        };
+        probes.handle(Instant(100_000), &connected, &mut Vec::new());
+        assert_eq!(ask(&mut probes, 3_000), (Reach::Reached, None));
+    }
+
+    #[test]
+    fn a_node_that_is_never_ready_is_unreachable_after_the_timeout() {
+        let mut probes = Probes::default();
+        for at_ms in [0, 1_000, 2_999] {
+            let (reach, link) = ask(&mut probes, at_ms);
+            assert_eq!(reach, Reach::Unknown);
+            refuse_for_now(&mut probes, link);
+        }
+        assert_eq!(ask(&mut probes, 3_000).0, Reach::Unreachable);
     }
 }
