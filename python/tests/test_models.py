@@ -186,6 +186,22 @@ def test_a_limit_counts_batches(client):
     assert all(one[1] < other[0] for one, other in zip(spans, spans[1:]))
 
 
+def test_a_limit_holds_for_the_parts_of_a_batch_with_a_cancelled_row(client, cli, until, tmp_path):
+    def span(rows):
+        start = time.monotonic()
+        (tmp_path / "begun").touch()
+        time.sleep(600 if 5 in rows else 0.5)
+        return [(start, time.monotonic())] * len(rows)
+
+    job = client.options(batch=10, at_most=1).map(span, range(10))
+    until((tmp_path / "begun").exists)
+    cli("cancel", f"{job.id}/5")
+    results = list(job.successes())
+    assert len(results) == 9
+    spans = sorted(set(results))
+    assert all(one[1] < other[0] for one, other in zip(spans, spans[1:]))
+
+
 @pytest.mark.parametrize("how", ["1 / 0", "os._exit(3)", "os.kill(os.getpid(), 9)"])
 @pytest.mark.parametrize("fresh", [False, True])
 def test_only_the_bad_rows_of_a_batch_fail(client, how, fresh):
