@@ -43,6 +43,26 @@ fn a_lost_folder_is_reported_and_stops_deletion_until_it_is_given_up() {
 }
 
 #[test]
+fn a_folder_that_rots_while_its_other_node_is_removed_comes_back_with_that_node() {
+    let mut lab = Lab::start(2, Equipment::default());
+    lab.site.ok("mkdir data; echo text >data/chapter-one; remuda put data thesis");
+    lab.site.ok("remuda ring rebalance --wait");
+    lab.site.stop("storage-2", Signal::KILL);
+    lab.rot("storage-1", "chapter-one");
+    lab.site
+        .await_ok("remuda ring status >ring; grep ' removed ' ring && grep 'nothing moves' ring");
+    lab.site.ok("remuda ring scrub --wait");
+    lab.site.await_ok(&format!("{LISTED} | grep '^away name:thesis'"));
+    lab.site
+        .await_ok("timeout 3 remuda ring sweep --wait 2>said || grep 'until storage node' said");
+
+    lab.site.restart("storage-2");
+    lab.await_ring();
+    lab.site.await_ok("remuda health");
+    lab.site.ok("remuda get name:thesis back; diff -r data back");
+}
+
+#[test]
 fn a_scrub_counts_a_repair_whose_first_try_fails() {
     let mut lab = Lab::start(2, Equipment::default());
     lab.site.ok("echo some-text >a; remuda put a a; remuda ring rebalance --wait");
