@@ -8,7 +8,9 @@ pub(crate) fn has_computed_pattern(text: &str) -> bool {
     let text = text.replace("$*", "$_").replace("$?", "$_");
     text.split_whitespace().any(|word| {
         let expansions = Vec::from_iter(word.split(['$', ')', '`']).skip(1));
-        let ends_with_pattern = expansions.last().is_some_and(|it| behind_braces(it).contains('*'));
+        // A list in braces, as in `{../a,../b}/*`, has no sign before it.
+        let last = expansions.last().copied().or(word.contains('}').then_some(word));
+        let ends_with_pattern = last.is_some_and(|it| behind_braces(it).contains('*'));
         ends_with_pattern || expansions.iter().any(|it| name_part(it).contains(WILDCARDS))
     })
 }
@@ -50,6 +52,7 @@ mod tests {
             "ls $(dirname a)/*$end",
             "ls `dirname a`/?.fq",
             "echo $(ls ${f}*)",
+            "ls {../a,../b}/*",
         ] {
             assert!(has_computed_pattern(text), "{text}");
         }

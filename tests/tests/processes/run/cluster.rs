@@ -86,9 +86,10 @@ fn a_computed_pattern_is_refused_if_it_may_look_into_a_folder_that_is_sent_in_pa
         done
         touch ../data/other
         for it in ../data ../data/other; do
-            run --include $it 'f={}; echo ${f%_1.fq}_[12].fq' ::: ../data/a_1.fq 2>/dev/null || echo $?
+            run --include $it 'f={}; echo ${f%_1.fq}_[12].fq' ::: ../data/a_1.fq 2>../said &&
+                sed /sending/d ../said || echo $? $(grep -c 'look into "../data"' ../said)
         done"#,
-        "2 1\n2 1\n../data/a_1.fq ../data/a_2.fq\n2\n",
+        "2 1\n2 1\n../data/a_1.fq ../data/a_2.fq\n2 1\n",
     );
 }
 
