@@ -3,6 +3,7 @@
 //! Nothing here is promised to users, nor is any method with `#[doc(hidden)]`.
 
 pub use crate::connection::caller::Caller;
+pub use crate::connection::owner::umask;
 pub use crate::files::block_source::BlockSource;
 pub use crate::files::file_watch::FileWatch;
 pub use crate::files::known_files::ReadFiles;

@@ -7,7 +7,6 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 
 use proto::ids::FileId;
-use proto::tree::ModificationTime;
 
 use crate::logic::inputs::{Leaf, tree_of_leaves};
 use crate::logic::tree::{EntryKind, LINK_MODE, Tree};
@@ -50,10 +49,9 @@ impl Aliases {
                         false => EntryKind::File { file: id_of(&original)?, length: found.len() },
                     };
                     originals.push(original);
-                    let nanoseconds = found.mtime_nsec() as u32;
                     Leaf {
                         mode: (found.mode() & 0o777) as u16,
-                        modified: Some(ModificationTime { seconds: found.mtime(), nanoseconds }),
+                        modified: Some(node::files::time_of(&found)),
                         what,
                     }
                 }

@@ -62,13 +62,13 @@ impl Overlay {
         Ok(fsmount(context.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, attributes)?)
     }
 
-    /// Shows `folder` at `at` too, without a layer of its own.
+    /// Shows a folder or a file at `at` too, without a layer of its own.
     ///
     /// # Errors
     /// Fails if the kernel refuses. It requires `CAP_SYS_ADMIN`.
-    pub fn bind(folder: &Path, at: &Path) -> io::Result<Overlay> {
+    pub fn bind(original: &Path, at: &Path) -> io::Result<Overlay> {
         let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-        Overlay::attach(&open_tree(CWD, folder, flags)?, at)
+        Overlay::attach(&open_tree(CWD, original, flags)?, at)
     }
 
     fn attach(tree: &OwnedFd, at: &Path) -> io::Result<Overlay> {

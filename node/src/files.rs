@@ -7,8 +7,11 @@
 use std::fs;
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+
+use proto::tree::ModificationTime;
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, utimensat};
 
 /// The mode for opening a file. Every mode opens it for reading and writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -307,6 +310,23 @@ pub fn write_sparse(
         from = (number + 1) * HOLE.len();
     }
     write(from..bytes.len())
+}
+
+/// Returns the time of modification of a file.
+#[must_use]
+pub fn time_of(found: &fs::Metadata) -> ModificationTime {
+    ModificationTime { seconds: found.mtime(), nanoseconds: found.mtime_nsec() as u32 }
+}
+
+/// Gives a file a time of modification, or else the present one. A link gets it itself.
+pub fn set_time(path: &Path, time: Option<ModificationTime>) -> io::Result<()> {
+    let last_modification = match time {
+        Some(time) => Timespec { tv_sec: time.seconds, tv_nsec: time.nanoseconds.into() },
+        None => Timespec { tv_sec: 0, tv_nsec: UTIME_NOW },
+    };
+    let last_access = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
+    let times = Timestamps { last_access, last_modification };
+    Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
 /// Returns the way from a folder to a path, without asking the file system. It is empty for the folder itself.

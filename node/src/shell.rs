@@ -147,6 +147,24 @@ pub fn feeds_shell(text: &[u8]) -> bool {
     })
 }
 
+/// Returns true if a text puts a variable into the code of `eval` or of another shell. It may hold any earlier value.
+pub fn evaluates_variable(text: &[u8]) -> bool {
+    String::from_utf8_lossy(text).split([';', '&', '|', '\n']).any(|command| {
+        let mut words = command.split_whitespace();
+        let program = words.find(|word| !["do", "then", "else", "{", "("].contains(word));
+        let code = match program {
+            Some("eval") => Vec::from_iter(words).join(" "),
+            Some(shell) if SHELLS.contains(&shell) || shell == "script" => {
+                let quoted = command.split_once("c \"").map_or("", |(_, rest)| rest);
+                quoted.replace("\\\"", "").split('"').next().unwrap_or_default().replace("\\$", "")
+            }
+            _ => return false,
+        };
+        // What a program prints, such as the hook of conda, is no value.
+        code.split("$(").next().is_some_and(|before| before.contains('$'))
+    })
+}
+
 /// Returns true for a shell without a script, also behind a program such as `env`.
 fn ends_with_shell(command: &str) -> bool {
     let mut words = command.split_whitespace().filter(|word| !word.starts_with('-'));
@@ -200,6 +218,14 @@ fn in_single_quotes(value: &[u8]) -> Vec<u8> {
     Vec::from_iter(value.split(|byte| *byte == b'\'')).join(&b"'\\''"[..])
 }
 
+/// Returns the program that reads a word as code, which may have the form `--option=code`.
+pub fn reader_of(word: &[u8], before: &[Vec<u8>]) -> Option<Reader> {
+    match word.iter().position(|byte| *byte == b'=').filter(|_| word.starts_with(b"--")) {
+        Some(end) => reader_after(&[before, &[word[..end].to_vec()]].concat()),
+        None => reader_after(before),
+    }
+}
+
 /// Returns the program that reads the word after these as code.
 pub fn reader_after(words: &[Vec<u8>]) -> Option<Reader> {
     let words = Vec::from_iter(words.iter().map(|word| String::from_utf8_lossy(word)));
@@ -214,6 +240,7 @@ pub fn reader_after(words: &[Vec<u8>]) -> Option<Reader> {
         let follows = |letters: &[char]| {
             rest.last().is_some_and(|flag| is_short(flag) && flag.ends_with(letters))
         };
+        let has_option = |name: &str| rest.last().is_some_and(|flag| flag == name);
         // `with_value` are the flags that take the next word.
         let has_only_flags = |with_value: &[char]| {
             let mut pairs = words[position..].windows(2);
@@ -228,9 +255,14 @@ pub fn reader_after(words: &[Vec<u8>]) -> Option<Reader> {
                 has_only_flags(&['o', 'O'])
                     && rest.iter().any(|flag| is_short(flag) && flag.contains('c'))
             }
-            "python" | "pypy" | "fish" | "csh" | "tcsh" | "su" | "flock" | "psql" => {
-                follows(&['c'])
+            "python" | "pypy" => follows(&['c']),
+            "script" if word.starts_with("./") => false,
+            "fish" | "csh" | "tcsh" | "su" | "runuser" | "flock" | "script" | "psql" => {
+                follows(&['c']) || has_option("--command")
             }
+            "nix-shell" => has_option("--run") || has_option("--command"),
+            "sbatch" => has_option("--wrap"),
+            "env" => follows(&['S']) && rest.iter().all(|word| is_short(word)),
             "perl" | "ruby" | "node" | "Rscript" | "R" | "julia" | "lua" | "mysql" | "gnuplot" => {
                 follows(&['e', 'E'])
             }
@@ -238,7 +270,7 @@ pub fn reader_after(words: &[Vec<u8>]) -> Option<Reader> {
             "awk" | "gawk" | "mawk" => has_only_flags(&['v', 'F']),
             "sed" => has_only_flags(&[]) && !follows(&['f']) || follows(&['e']),
             "ssh" | "sqlite" => !rest.is_empty(),
-            "eval" | "trap" => position == 0,
+            "eval" | "trap" | "sg" | "watch" | "tmux" => position == 0,
             _ => false,
         };
         match is_code {
@@ -296,10 +328,9 @@ impl Words {
     }
 
     fn place(&self, quoting: Quoting) -> Place {
-        match reader_after(&self.whole).filter(|_| !self.is_redirected) {
-            Some(Reader::Shell) => {
-                Place::after(self.open.as_deref().unwrap_or_default()).inside(quoting)
-            }
+        let open = self.open.as_deref().unwrap_or_default();
+        match reader_of(open, &self.whole).filter(|_| !self.is_redirected) {
+            Some(Reader::Shell) => Place::after(open).inside(quoting),
             Some(Reader::Other(name)) => Place { interpreter: Some(name), ..Place::of(quoting) },
             None => Place::of(quoting),
         }

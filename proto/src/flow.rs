@@ -54,6 +54,8 @@ pub struct StepRules {
     pub links_inputs: bool,
     /// True if the inputs keep their times even without a makefile among them.
     pub needs_times: bool,
+    /// True if its job is dropped once its readers are done.
+    pub is_temporary: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -165,6 +167,9 @@ pub struct Report {
     pub pieces: Vec<String>,
     /// The skips in this task and in all before it. They outlast the job of a temporary step.
     pub skips: BTreeSet<Skip>,
+    /// The first notices of a temporary task and of those before it, each behind its step and row. A lasting
+    /// reader has them as its own.
+    pub notices: BTreeSet<String>,
     /// True if it builds on a failure, and so is never reused.
     pub lacks_failed: bool,
     /// The times of its files, for a reader that compares them.

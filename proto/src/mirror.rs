@@ -59,8 +59,13 @@ pub struct MirrorReport {
     pub times: BTreeMap<Vec<u8>, ModificationTime>,
     /// The folders that are new, or whose mode may have changed. It includes the setgid and sticky bits.
     pub folder_modes: BTreeMap<Vec<u8>, u16>,
+    /// The other folders whose time has changed, with that time if the task has chosen it.
+    pub folder_times: BTreeMap<Vec<u8>, Option<ModificationTime>>,
     /// The files with a setuid or setgid bit, which outputs cannot have.
     pub set_id_files: BTreeSet<Vec<u8>>,
+    /// The files and folders that the task has given to another user, and those with only another group.
+    pub with_other_user: BTreeSet<Vec<u8>>,
+    pub with_other_group: BTreeSet<Vec<u8>>,
     /// The files, or `stdout`, that contain the mirror's path on the worker.
     pub with_worker_path: BTreeSet<Vec<u8>>,
     /// Those that contain the way from the task's folder up to the root, with which an absolute item begins.
@@ -69,6 +74,10 @@ pub struct MirrorReport {
     pub looked_for: BTreeSet<Vec<u8>>,
     /// The [`PartialFolders`] that it has listed.
     pub listed: BTreeSet<Vec<u8>>,
+    /// True if it has written as root, whom a read-only folder does not stop.
+    pub has_written_as_root: bool,
+    /// True if the worker's Linux has not told what the task has looked for.
+    pub has_unseen_lookups: bool,
 }
 
 impl MirrorReport {

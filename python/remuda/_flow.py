@@ -30,6 +30,8 @@ class FlowRun:
             if time.monotonic() >= deadline:
                 raise TimeoutError(f"the flow has not ended within {timeout} s")
         status = self.status()
+        for kind, code, text in self._native.notices():
+            tell(kind, code, text)
         if status["state"] != "done":
             rows = [
                 f"; {row['step']} {row['row']}: {row['reason']}" for row in status["failed"][:5]

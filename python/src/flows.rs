@@ -59,6 +59,10 @@ impl FlowRun {
         })
     }
 
+    fn notices(&self, py: Python<'_>) -> PyResult<Vec<PythonNote>> {
+        Ok(python_notes(&self.call(py, |run| Ok(run.notices()))?))
+    }
+
     fn fetch(&self, py: Python<'_>, overwrites: bool) -> PyResult<Vec<PythonNote>> {
         Ok(python_notes(&self.call(py, move |run| run.fetch_with_codes(overwrites))?))
     }

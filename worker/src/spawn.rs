@@ -760,6 +760,7 @@ mod tests {
                 peak_memory_bytes,
                 left_no_processes,
                 stdout_error: None,
+                stderr_error: None,
                 is_cut_short: false,
             }
         };

@@ -33,6 +33,7 @@ impl Step {
             optional_outputs: self.spec.optional_outputs.clone(),
             links_inputs: self.spec.links_inputs,
             needs_times: self.needs_times,
+            is_temporary: self.spec.is_temporary,
         }
     }
 

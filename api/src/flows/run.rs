@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use client::Notes;
+use client::internal::Code;
 
 use super::history::{History, Run};
 use super::project::Project;
@@ -70,6 +71,30 @@ impl FlowRun {
     /// Counts the tasks of each step, and names the rows that have failed or were skipped.
     pub fn status(&self) -> Result<FlowStatus> {
         self.reader()?.status(true)
+    }
+
+    /// Returns what workers have said about its tasks. The readers of a dropped step speak for that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn notices(&self) -> Notes {
+        let client = self.cluster.client();
+        let mut all = Notes::default();
+        for step in &self.run.steps {
+            let mut notes = Notes::default();
+            for job in &step.jobs {
+                match client.whole(*job).and_then(|whole| client.coded_notices(&whole)) {
+                    Ok(notices) => notes.append(&notices),
+                    Err(error) if error.is_of_missing_job() => {}
+                    Err(error) => notes.push(
+                        Code::Incomplete,
+                        [format!("cannot read the workers' notices: {error}")],
+                    ),
+                }
+            }
+            notes.reword(|text| format!("{}: {text}", step.name));
+            all.append(&notes);
+        }
+        all
     }
 
     /// Returns a reader for repeated looks.

@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use client::Client;
@@ -53,8 +52,7 @@ pub(super) fn store(path: &Path, client: &Client) -> Result<Option<Times>> {
 }
 
 fn time_of(path: &Path) -> Option<ModificationTime> {
-    let found = path.metadata().ok()?;
-    Some(ModificationTime { seconds: found.mtime(), nanoseconds: found.mtime_nsec() as u32 })
+    Some(node::files::time_of(&path.metadata().ok()?))
 }
 
 /// Returns the paths of a folder's files. The upload reports what cannot be read.

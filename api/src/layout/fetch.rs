@@ -436,7 +436,9 @@ impl Fetch<'_> {
         })?;
         let Some((conflict, files)) = protected.pop_last() else { return Ok(plan) };
         let text = counted(files.paths, &self.provenance.describe(conflict)).unwrap_or_default();
-        let advice = match files.job.filter(|_| conflict != Conflict::NotFetched) {
+        let is_known = |job: &JobId| self.client.whole(*job).is_ok();
+        let advice = match files.job.filter(|job| conflict != Conflict::NotFetched && is_known(job))
+        {
             Some(job) => format!("fetch their own job, job:{job}"),
             None => "move them away".to_owned(),
         };

@@ -102,9 +102,7 @@ impl Command {
             return Ok(());
         }
         notes.push(Code::MissingEntry, missing_entries(draft)?);
-        let script = String::from_utf8_lossy(&draft.script()).into_owned();
-        let text = format!("{}\n{script}", words.join(" "));
-        notes.push(Code::LinkedInput, input_links::about_walk(&text, draft, results));
+        notes.push(Code::LinkedInput, input_links::about_walk(draft, results));
         let arguments = words.iter().skip(usize::from(program.is_some())).map(String::as_str);
         let shell_code = code.iter().filter(|(language, _)| *language == "sh");
         let first_line = draft.first_line().filter(|_| words.iter().any(|word| word == "{line}"));

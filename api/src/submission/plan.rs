@@ -21,6 +21,7 @@ use proto::ids::{FileId, JobId};
 
 use super::dependencies::{Dependencies, ReadResults};
 use super::file_patterns::search_path;
+use super::input_links;
 use super::inputs::{Drafted, PendingInput, PendingSource};
 use super::read::read;
 use super::resolve::{ResolvedCommand, Resolver};
@@ -206,6 +207,9 @@ impl ResolvedCommand {
         }
         if self.command.front_end != FrontEnd::Http {
             draft.count_named_scripts();
+        }
+        if input_links::has_missed_links_in_release_4(draft, &self.dependencies.results) {
+            draft.mark_walks();
         }
         Ok(())
     }

@@ -67,7 +67,7 @@ catalogue! {
     Files "Inputs and outputs" {
         /// The command names a local file that tasks do not see there.
         UnseenFile = "unseen_file",
-        /// The command walks an input that is a link to a file, without following links. The input stays a link, because the command also reads links.
+        /// The command walks an input without following links. The input stays a link, because the command may ask for the name behind it.
         LinkedInput = "linked_input",
         /// A folder lacks the input of a task.
         MissingEntry = "missing_entry",
@@ -95,7 +95,11 @@ catalogue! {
         EqualFiles = "equal_files",
         /// A result of `remuda run` contains the path of a worker's folder, or an absolute item in another spelling.
         WorkerPaths = "worker_paths",
-        /// A task of `remuda run` has missed files that are here, but were not sent.
+        /// A task of `remuda run` has changed a file whose other hard links keep the old version.
+        HardLinks = "hard_links",
+        /// A task of `remuda run` has changed the owner or group of a file, which does not come home.
+        ChangedOwners = "changed_owners",
+        /// A task of `remuda run` has missed files that are here, but were not sent, or its worker cannot tell.
         MissedFiles = "missed_files",
     }
     Limits "Limits and options" {
@@ -199,6 +203,8 @@ catalogue! {
         Overlap = "overlap",
         /// Processes that a task had left running were killed.
         KilledProcesses = "killed_processes",
+        /// A task has ended with 0 after it wrote to a full disk.
+        FullDisk = "full_disk",
         /// A task has printed a secret.
         MaskedSecret = "masked_secret",
         /// A checkpoint was not saved, or not used.

@@ -1,5 +1,7 @@
 //! Writes and reads a notice as a worker appends it to a task's standard error: `TEXT [CODE]`.
 
+use std::borrow::Cow;
+
 use proto::segment::CHANGED_PROGRAM;
 use proto::segment::{NOTICE_PREFIX, Output, OutputContent};
 use proto::status::OutputKind;
@@ -26,6 +28,12 @@ pub(crate) fn read_notice(line: &str) -> (Code, &str) {
         return (code, text);
     }
     (Code::Other, line)
+}
+
+/// Returns the notices at the end of a standard error, the last one first.
+pub(crate) fn last_notices(stderr: &[u8]) -> impl Iterator<Item = Cow<'_, str>> {
+    let lines = stderr.trim_ascii_end().rsplit(|byte| *byte == b'\n');
+    lines.map_while(|line| line.strip_prefix(NOTICE_PREFIX.as_bytes())).map(String::from_utf8_lossy)
 }
 
 /// Removes the notice of dropped files from a task's short standard error. Working scripts of earlier

@@ -6,8 +6,8 @@ use proto::ids::JobId;
 use proto::limits::SEGMENT_BYTES;
 use proto::messages::part::ReusedRun;
 use proto::segment::{
-    AccountingEntry, ENTRY_BYTES, NOTICE_PREFIX, NewSection, Output, OutputContent, REUSED_ATTEMPT,
-    TREE_OUTPUT, TaskOutputs, encode,
+    AccountingEntry, ENTRY_BYTES, NewSection, Output, OutputContent, REUSED_ATTEMPT, TREE_OUTPUT,
+    TaskOutputs, encode,
 };
 use proto::status::{OutputKind, RootKind};
 
@@ -15,7 +15,7 @@ use super::old_results::OldResult;
 use super::plan::{Decision, TaskPlan};
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::notes::RunReason;
+use crate::notes::{Code, RunReason, last_notices, read_notice};
 use crate::results::outputs::output_length;
 
 /// The bytes of results that are in memory at a time, as far as the tasks before let one expect.
@@ -64,11 +64,16 @@ impl Client {
                 }
             }
             for result in results {
+                let notices = self.notice_codes(&result.outputs)?;
+                // Its files may be cut.
+                if notices.contains(&Code::FullDisk) {
+                    plan.decisions[result.task as usize] = Decision::Run(RunReason::Lost);
+                    continue;
+                }
                 if open.bytes + size_in_segment(&result.outputs) > ROOM_BYTES {
                     runs.extend(self.store_segment(job, std::mem::take(&mut open))?);
                 }
-                let is_noticed = self.has_notices(&result.outputs)?;
-                open.add(result, is_noticed);
+                open.add(result, !notices.is_empty());
             }
         }
         runs.extend(self.store_segment(job, open)?);
@@ -105,13 +110,12 @@ impl Client {
         Ok(whole)
     }
 
-    fn has_notices(&self, outputs: &[Output]) -> Result<bool, ClientError> {
+    fn notice_codes(&self, outputs: &[Output]) -> Result<Vec<Code>, ClientError> {
         let Some(stderr) = outputs.iter().find(|output| output.kind == OutputKind::Stderr) else {
-            return Ok(false);
+            return Ok(Vec::new());
         };
         let end = self.read_output_piece(stderr, output_length(stderr).saturating_sub(4_096))?;
-        let last = end.trim_ascii_end().rsplit(|byte| *byte == b'\n').next();
-        Ok(last.is_some_and(|line| line.starts_with(NOTICE_PREFIX.as_bytes())))
+        Ok(last_notices(&end).map(|line| read_notice(&line).0).collect())
     }
 
     fn store_segment(&self, job: JobId, open: OpenSegment) -> Result<Vec<ReusedRun>, ClientError> {

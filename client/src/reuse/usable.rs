@@ -31,6 +31,7 @@ pub enum Defect {
     StartUnknown,
     StartedBeforeDependency,
     CutOutput,
+    FullDisk,
     EndedByFreshRun,
     NameRefused,
 }
@@ -60,6 +61,7 @@ impl Defect {
                 "it started before all tasks that it needs were done"
             }
             Defect::CutOutput => "the middle of a standard output is missing",
+            Defect::FullDisk => "a task has written to a full disk",
             Defect::EndedByFreshRun => "a later run without reuse has ended its results",
             Defect::NameRefused => "the masters cannot give it this name",
         }
@@ -147,6 +149,9 @@ impl Client {
         }
         if self.has_cut_stdout(equal, Lineage::ALL)? {
             return Ok(Some(Defect::CutOutput));
+        }
+        if self.has_notice(equal, Code::FullDisk)? {
+            return Ok(Some(Defect::FullDisk));
         }
         Ok(of_results)
     }

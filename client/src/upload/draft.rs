@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use proto::description::{
     Array, FullDescription, IN_START_FOLDER, Input, InputSource, Invalid, JobDescription, Labels,
-    Lines, Noop, Options, PROGRAM_VARIABLE, Program, Runtime, Start, WORKDIR_INPUT,
+    Lines, Noop, Options, PROGRAM_VARIABLE, Program, Runtime, Start, WALKS_VARIABLE, WORKDIR_INPUT,
 };
 use proto::ids::{FileId, JobId};
 use proto::limits;
@@ -297,6 +297,25 @@ impl CheckedDraft {
         }
         self.draft.settings.environment.extend(named.variable());
         self.named_files = Some(named);
+    }
+
+    /// Returns the program and its arguments in a line, and then the script that the job carries.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn command_text(&self) -> Vec<u8> {
+        let Runtime::Command { program, mut arguments } = self.draft.trial().runtime else {
+            return Vec::new();
+        };
+        if let Program::Path(path) = program {
+            arguments.insert(0, path);
+        }
+        [arguments.join(&b' '), self.script()].join(&b'\n')
+    }
+
+    /// Sets [`WALKS_VARIABLE`].
+    #[doc(hidden)]
+    pub fn mark_walks(&mut self) {
+        self.draft.settings.environment.push((WALKS_VARIABLE.into(), "1".into()));
     }
 
     /// Returns a note on what tasks read outside the job, for a user who gets old results.

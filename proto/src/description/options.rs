@@ -73,6 +73,9 @@ pub const PROGRAM_VARIABLE: &str = "_REMUDA_PROGRAM";
 /// that `--reuse` compares them.
 pub const SCRIPTS_VARIABLE: &str = "_REMUDA_SCRIPTS";
 
+/// The variable that keeps `--reuse` from the results of release 0.4.0, if the command walks inputs that were links there.
+pub const WALKS_VARIABLE: &str = "_REMUDA_WALKS";
+
 /// The variable that tells numerical libraries how many threads to start.
 pub const THREADS_VARIABLE: &str = "OMP_NUM_THREADS";
 

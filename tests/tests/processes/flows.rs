@@ -165,6 +165,22 @@ fn a_failure_blocks_its_readers_unless_it_skips_the_row() {
 }
 
 #[test]
+fn a_notice_is_printed_and_outlasts_its_temporary_step() {
+    prints(
+        r#"left='echo 1 >out; seq 9 | tee >(exec >/dev/null 2>&1; sleep 600; cat) >/dev/null'
+        step first "$left" 'output = "out"' 'temporary = true'
+        step next 'cat {input:a} >out' 'input = "a=job:first/out"' 'output = "out"' 'temporary = true'
+        step kept 'cat {input:a} >out' 'input = "a=job:next/out"' 'output = "out"'
+        step last 'cat {input:a}' 'input = "a=job:kept/out"'
+        named() { grep 'left running' | cut -d: -f2,4 | xargs; }
+        flow; grep -c 'kept.*left running' said
+        until test $(remuda status --file f.toml 2>&- | grep -c dropped) = 2; do sleep 0.2; done
+        flow; named <said; for command in status wait get; do remuda $command --file f.toml 2>&1 | named; done"#,
+        &format!("1\n{}", "kept: in its source first\n".repeat(4)),
+    );
+}
+
+#[test]
 fn a_new_run_keeps_equal_running_tasks_and_ends_the_rest() {
     prints(
         r#"steps() {

@@ -8,7 +8,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use node::input_walks::{FOLDER, Walks};
+use node::input_walks::reading::Script;
+use node::input_walks::{FOLDER, Walks, with_paths_of_shared};
 use proto::description::{IN_START_FOLDER, Program, Runtime, Start, WORKDIR_INPUT};
 
 use crate::logic::job::JobSpec;
@@ -19,57 +20,59 @@ const SCRIPT_BYTES: u64 = 1 << 20;
 /// The most scripts that are read, of those that the command and its scripts name.
 const NAMED_SCRIPTS: usize = 16;
 
+/// What stands in a command for the program that its job supplies.
+const SUPPLIED: &str = "supplied-program";
+
 /// The words behind which a file is a shell's script.
 const SHELLS: [&str; 6] = ["sh", "bash", "dash", "zsh", "source", "."];
 
-/// The walks of a job.
-#[derive(Debug, Default)]
-pub(crate) struct JobWalks {
-    /// Those of its command and its own program.
-    pub(crate) direct: Walks,
-    /// Those of the scripts that these name too.
-    pub(crate) all: Walks,
-}
-
 /// `program` is the one that the job supplies, and `inputs` the folder of its common inputs.
-pub(super) fn walks_of(
-    spec: &JobSpec,
-    program: Option<&Path>,
-    inputs: &Path,
-) -> io::Result<JobWalks> {
+pub(super) fn walks_of(spec: &JobSpec, program: Option<&Path>, inputs: &Path) -> io::Result<Walks> {
     let Runtime::Command { program: called, arguments } = &spec.description.runtime else {
-        return Ok(JobWalks::default());
+        return Ok(Walks::default());
     };
-    let mut text = String::from_utf8_lossy(&arguments.join(&b' ')).into_owned();
-    if let Some(program) = program {
-        text = text + "\n" + &text_of(program)?;
-    }
-    let direct = Walks::of(&text);
     // Only beside these inputs can there be links.
     if spec.per_task_inputs().next().is_none() && spec.options.results.is_empty() {
-        return Ok(JobWalks { direct, all: Walks::default() });
+        return Ok(Walks::default());
     }
     let called = match called {
         Program::Path(path) => {
             String::from_utf8_lossy(path.strip_prefix(IN_START_FOLDER).unwrap_or(path))
         }
-        Program::File(_) | Program::Inline => "".into(),
+        Program::File(_) | Program::Inline => SUPPLIED.into(),
     };
-    let mut unread = vec![format!("./{called} {text}")];
+    let shared = spec.data_inputs().filter(|input| input.entry.is_empty());
+    let arguments = with_paths_of_shared(
+        &String::from_utf8_lossy(&arguments.join(&b' ')),
+        shared.map(|input| input.name.as_str()),
+    );
+    let command = format!("{called} {arguments}");
+    let mut scripts = Vec::new();
+    let mut unread = vec![format!("./{command}")];
+    if let Some(program) = program {
+        let text = text_of(program)?;
+        unread.push(text.clone());
+        scripts.push(Script { name: SUPPLIED.to_owned(), text });
+    }
+    let makes_hard_links = Walks::with_scripts(&command, &scripts).makes_hard_links;
     let mut seen = BTreeSet::new();
     while let Some(naming) = unread.pop() {
         for named in files_named_in(&naming, spec, inputs) {
             if seen.len() < NAMED_SCRIPTS
                 && !seen.contains(&named.path)
-                && let Some(script) = named.shell_text()?
+                && let Some(text) = named.shell_text()?
             {
+                let name = named.path.file_name().unwrap_or_default().to_string_lossy().into();
                 seen.insert(named.path);
-                text = text + "\n" + &script;
-                unread.push(script);
+                unread.push(text.clone());
+                scripts.push(Script { name, text });
             }
         }
     }
-    Ok(JobWalks { direct, all: Walks::of(&text) })
+    let mut walks = Walks::with_scripts(&command, &scripts);
+    // A link somewhere in a named script is not worth a copy of a large input.
+    walks.makes_hard_links = makes_hard_links;
+    Ok(walks)
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -93,7 +96,7 @@ fn files_named_in(text: &str, spec: &JobSpec, inputs: &Path) -> BTreeSet<NamedFi
     for word in words.filter(|word| !word.is_empty() && !word.starts_with('-')) {
         let is_for_shell = follows_shell || word.ends_with(".sh");
         let among_inputs = word.strip_prefix('$').and_then(|word| word.strip_prefix(FOLDER));
-        let path = match among_inputs.or(word.strip_prefix("input:")) {
+        let path = match among_inputs {
             Some(inside) => Some(inputs.join(inside.trim_start_matches('/'))),
             None if is_for_shell || word.contains('/') => {
                 // As in `$PWD/a.sh` and `$(dirname $0)/a.sh`, a computed folder is most often the first one.

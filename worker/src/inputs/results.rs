@@ -167,9 +167,12 @@ impl JobOutputsInput {
         }
     }
 
-    /// Moves a shared copy to its name in the folder `common`.
+    /// Moves a shared copy of a folder to its name in the folder `common`. A file keeps its own name.
     pub(super) fn move_into(&mut self, common: &Path) -> io::Result<()> {
-        let Some((at, _)) = &mut self.shared else { return Ok(()) };
+        let is_folder = |at: &Path| at.symlink_metadata().is_ok_and(|found| found.is_dir());
+        let Some((at, _)) = self.shared.as_mut().filter(|(at, _)| is_folder(at)) else {
+            return Ok(());
+        };
         let to = common.join(&self.input.name);
         to.parent().map(make_folders).transpose()?;
         let permissions = fs::metadata(&*at)?.permissions();

@@ -18,6 +18,9 @@ use proto::status::{Cause, OutputKind, TaskState};
 
 use super::error::{InputError, missing};
 
+/// The most notices that a task takes over from those that it reads.
+const NOTICES: usize = 5;
+
 /// What the tasks of a step share on this worker.
 #[derive(Debug)]
 pub(crate) struct StepInputs {
@@ -220,6 +223,8 @@ impl Search<'_> {
         let earlier = &result.report;
         self.report.lacks_failed |= earlier.lacks_failed;
         self.report.skips.extend(earlier.skips.iter().cloned());
+        let room = NOTICES.saturating_sub(self.report.notices.len());
+        self.report.notices.extend(earlier.notices.iter().take(room).cloned());
         // The first input of such a task is the step that gives it its row.
         let gives_row =
             self.piece.is_some() && self.rule.name == self.step.plan.rules.inputs[0].name;

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use client::{Client, ResultReader, ResultTree};
+use node::input_walks::Walks;
 use parking_lot::Mutex;
 use proto::description::{Input, InputSource, ResultsInput, Retry};
 use proto::ids::FileId;
 
 use super::change_watch::ChangeWatch;
-use super::command_text::JobWalks;
 use super::error::InputError;
 use super::lines::LineReader;
 use super::snapshot::Snapshot;
@@ -30,7 +30,7 @@ pub(crate) struct JobInputs {
     /// The path of the program, if the job supplies it.
     pub(crate) program: Option<PathBuf>,
     /// The programs in the command and its script that follow no link.
-    pub(crate) walks: JobWalks,
+    pub(crate) walks: Walks,
     pub(super) lines: Option<LineReader>,
     /// The inputs that are outputs of other jobs.
     pub(crate) results: Vec<JobOutputsInput>,
@@ -59,7 +59,7 @@ impl JobInputs {
 
     /// Returns true if the command or the cluster asks for hard links from `job:` inputs.
     pub(crate) fn needs_hard_links(&self) -> bool {
-        self.walks.direct.makes_hard_links || self.results.iter().any(|input| !input.may_mount)
+        self.walks.makes_hard_links || self.results.iter().any(|input| !input.may_mount)
     }
 
     /// Returns the names of the inputs in the folder `inputs`.

@@ -339,6 +339,10 @@ impl CommandRuntime {
         }
         let ending = self.ending_of(ended, around, task, &mut folder, cancel);
         listed.is_at(RunningStage::Outputs);
+        if let Some(step) = stage.sources.step.as_mut().filter(|_| ending.state == TaskState::Done)
+        {
+            step.take_notices().iter().for_each(|notice| explain(&mut folder, notice));
+        }
 
         // The report of a flow's task is yet to be written into that folder.
         let trace = folder.look(left_no_processes && stage.sources.step.is_none());

@@ -54,8 +54,10 @@ pub(super) struct TaskFolder {
     stderr_state: Stream,
     /// True if even a long standard error is kept whole.
     pub(super) keeps_whole_stderr: bool,
-    /// True if the worker has added a notice to the standard error.
-    pub(super) has_notice: bool,
+    /// What the worker has added to the standard error.
+    pub(super) notices: Vec<String>,
+    /// A notice for which the disk had no room.
+    pub(super) unwritten_notice: Option<String>,
     /// True if a stream is stored as a file. The next task must not write into that.
     pub(super) has_given_stream: bool,
     /// True if the task may save checkpoints. The folder then serves no other task.
@@ -121,7 +123,8 @@ impl TaskFolder {
             stdout_state: Stream::default(),
             stderr_state: Stream::default(),
             keeps_whole_stderr: false,
-            has_notice: false,
+            notices: Vec::new(),
+            unwritten_notice: None,
             has_given_stream: false,
             has_checkpoints: false,
             step_inputs: Arc::default(),
@@ -254,7 +257,7 @@ impl TaskFolder {
             file.read_at(&mut last, at)?;
         }
         let start = if last == [b'\n'] { "" } else { "\n" };
-        self.has_notice = true;
+        self.notices.push(reason.to_owned());
         file.write_all(format!("{start}{NOTICE_PREFIX}{reason}\n").as_bytes())
     }
 
@@ -307,7 +310,8 @@ impl TaskFolder {
     pub(super) fn forget_cuts(&mut self) {
         self.stdout_state = Stream::default();
         self.stderr_state = Stream::default();
-        self.has_notice = false;
+        self.notices.clear();
+        self.unwritten_notice = None;
     }
 
     /// Returns how the task changed the folder. Assumes a change if a process of the task may

@@ -2,7 +2,7 @@
 //!
 //! They need a worker that runs as root. Other workers leave the inputs as they are.
 
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -45,6 +45,19 @@ impl InputMounts {
         let is_shown = !is_on_disk_of(input, at)? && self.add(Overlay::bind(input, at));
         if !is_shown {
             fs::remove_dir(at)?;
+        }
+        Ok(is_shown)
+    }
+
+    /// Works like [`InputMounts::show_folder`] for a file.
+    pub(super) fn show_file(&mut self, input: &Path, at: &Path) -> io::Result<bool> {
+        if !input.symlink_metadata()?.is_file() {
+            return Ok(false);
+        }
+        File::create_new(at)?;
+        let is_shown = !is_on_disk_of(input, at)? && self.add(Overlay::bind(input, at));
+        if !is_shown {
+            fs::remove_file(at)?;
         }
         Ok(is_shown)
     }

@@ -14,6 +14,7 @@ use proto::tree::ModificationTime;
 use super::cancel::Cancel;
 use super::copy::{copy, copy_attributes, give, is_small, make_folder};
 use super::folder::TaskFolder;
+use super::input_mounts::is_folder;
 use super::per_task_inputs::{PerTaskInputs, TaskInput, runs_as_root};
 use crate::inputs::dates::Dates;
 use crate::inputs::placeholders::entry_path;
@@ -144,7 +145,8 @@ impl InputSearch<'_> {
                 .map_err(|error| cannot_copy(&name, &error, cancel))?;
             path = private;
         }
-        Ok(TaskInput { content, ..self.input_at(&name, path) })
+        let has_own_name = !is_folder(&path);
+        Ok(TaskInput { content, has_own_name, ..self.input_at(&name, path) })
     }
 
     /// Returns true if a task gets a copy of a mounted `job:` input, so that it can make hard links. Those
@@ -152,7 +154,7 @@ impl InputSearch<'_> {
     fn is_copied_for_links(&self, input: &Path) -> bool {
         let InputSearch { provider, view, folder, .. } = *self;
         // One among the common inputs spares the task a folder of its own.
-        let stays_common = !(view.walks.direct.makes_hard_links && provider.is_in_mount(input));
+        let stays_common = !(view.walks.makes_hard_links && provider.is_in_mount(input));
         let is_in_its_place =
             input.starts_with(folder.path()) || input.starts_with(&view.inputs) && stays_common;
         let may_link = folder.user().is_none() || runs_as_root(folder);

@@ -161,6 +161,7 @@ impl Invocation<'_> {
         let bytes = self.task.spec.options.byte_variables.iter();
         let jobs =
             jobs.chain(bytes.map(|(name, value)| (name.into(), OsString::from_vec(value.clone()))));
+        let jobs = jobs.map(|(name, value)| self.in_mirror(name, value));
         let cpu_milli = self.task.spec.description.cpu_milli;
         let threads = (![DEFAULT_CPU_MILLI, ALL_CPUS].contains(&cpu_milli))
             .then(|| cpu_milli.div_ceil(1_000));
@@ -196,6 +197,16 @@ impl Invocation<'_> {
             .chain(memory_variable(self.task.memory_bytes))
             .filter(|(name, _)| !is_hidden(name))
             .collect()
+    }
+
+    /// Moves the `PWD` of the user's shell into the task's mirror, if it has one. That path may have links.
+    fn in_mirror(&self, name: OsString, value: OsString) -> (OsString, OsString) {
+        match Path::new(&value).strip_prefix("/") {
+            Ok(from_root) if name == "PWD" && self.task.spec.options.mirrored.is_some() => {
+                (name, self.folder.work().join(from_root).into())
+            }
+            _ => (name, value),
+        }
     }
 }
 

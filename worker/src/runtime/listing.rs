@@ -15,6 +15,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use client::internal::{Code, write_notice};
 use node::keys::holds_keys_with;
 use node::pattern::Pattern;
 use proto::description::PATH_BYTES;
@@ -32,6 +33,7 @@ use super::mirror::Mirror;
 use super::shown_inputs::ShownInputs;
 use super::stamp::Stamp;
 use super::step::StepTask;
+use crate::spawn::TaskUser;
 
 /// The maximum number of outputs of one task. It equals the limit for an input, because outputs may
 /// become inputs.
@@ -138,6 +140,7 @@ pub(super) struct Listing<'a> {
     /// For the task of a flow, the times of its files.
     times: TimesByPath,
     followed_folders: usize,
+    user: Option<TaskUser>,
     cancel: &'a Cancel,
 }
 
@@ -161,6 +164,7 @@ impl<'a> Listing<'a> {
             stamps: BTreeMap::new(),
             takes_stamps: false,
             report: None,
+            user: folder.user(),
             patterns: sources.patterns.iter().map(|text| (Pattern::new(text), false)).collect(),
             own: own.chain(sources.inputs.iter().map(|path| (path.clone(), true))).collect(),
             is_in_scratch: sources.start.is_none(),
@@ -188,8 +192,9 @@ impl<'a> Listing<'a> {
             // No file of the task may pass for the report.
             let has_namesake =
                 listing.listed.iter().any(|output| output.name == flow::REPORT_OUTPUT.as_bytes());
-            let report =
-                flow::Report { times: std::mem::take(&mut listing.times), ..step.report.clone() };
+            let oddities = listing.notes.iter().map(|text| write_notice(Code::OddOutput, text));
+            let mut report = step.report_with(folder.notices.iter().cloned().chain(oddities));
+            report.times = std::mem::take(&mut listing.times);
             if report != flow::Report::default() || has_namesake {
                 listing.add_report(flow::REPORT_OUTPUT, &flow::encode(&report), folder)?;
             }

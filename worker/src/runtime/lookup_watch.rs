@@ -21,6 +21,9 @@ use super::inside::{open_inside, open_root};
 /// The time between two looks at a running task, for each byte of the list (estimated: 100 times what a look takes).
 const INTERVAL_US: u64 = 3;
 
+/// A name that no mirror has in its root.
+const ABSENT: &[u8] = b".remuda-absent";
+
 #[derive(Debug)]
 pub(super) struct LookupWatch {
     /// The task's view of the mirror.
@@ -85,6 +88,13 @@ impl LookupWatch {
         let mut state = self.state.lock();
         self.look(&mut state, &written.iter().map(|path| path.as_os_str().as_bytes()).collect())?;
         Ok(state.looked_for.clone())
+    }
+
+    /// Returns false if Linux forgets a missed name at once here, or cannot be asked for it.
+    pub(super) fn can_see(&self) -> io::Result<bool> {
+        let absent = Unsent { path: ABSENT, folder: &open_root(&self.root)?, name: ABSENT };
+        _ = open(absent.folder, absent.name, ResolveFlags::empty());
+        Ok(self.list.is_empty() || matches!(absent.open_cached(), Err(Errno::NOENT)))
     }
 
     fn look(&self, state: &mut State, written: &BTreeSet<&[u8]>) -> io::Result<()> {

@@ -2,18 +2,20 @@
 //!
 //! A worker that can mount lays an overlay over them. See `mirror_copy.rs` for other workers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::{fs, io};
 
 use proto::description::{InputSource, MIRROR_ROOT, PlaceholderValues, WORKDIR_INPUT};
 use proto::mirror::{PARTIAL_FOLDERS_COLUMN, REPORT_OUTPUT, partial_folders};
 use proto::status::Cause;
+use proto::tree::ModificationTime;
 use rustix::fs::OFlags;
 
 use super::cancel::Cancel;
@@ -133,6 +135,35 @@ impl Mirror {
         Ok(self.changes.get_or_init(|| changes))
     }
 
+    /// Returns [`Changes::touched`] as they are now.
+    pub(super) fn touched_folders(&self) -> io::Result<Vec<(&Path, fs::Metadata)>> {
+        let root = open_root(&self.root)?;
+        let mut folders = Vec::new();
+        for path in &self.changes()?.touched {
+            let folder = open_inside(root.as_fd(), path.as_os_str().as_bytes(), OFlags::PATH)?;
+            folders.push((path.as_path(), File::from(folder).metadata()?));
+        }
+        Ok(folders)
+    }
+
+    /// Returns [`proto::mirror::MirrorReport::folder_times`].
+    pub(super) fn folder_times(&self) -> io::Result<BTreeMap<Vec<u8>, Option<ModificationTime>>> {
+        let is_new = |path: &&PathBuf| self.original.path.join(path).symlink_metadata().is_err();
+        let new_entries = self.changes()?.written.iter().filter(is_new);
+        // If such a folder has its old time, the task has set that again, as tar does.
+        let grown = BTreeSet::from_iter(new_entries.filter_map(|path| path.parent()));
+        let mut times = BTreeMap::new();
+        for (path, new) in self.touched_folders()? {
+            let old = self.original.path.join(path).metadata()?;
+            if new.modified()? != old.modified()? || grown.contains(path) {
+                // Linux gives both times at once, unless a program names one.
+                let is_chosen = (new.mtime(), new.mtime_nsec()) != (new.ctime(), new.ctime_nsec());
+                times.insert(self.output_name(path), is_chosen.then(|| node::files::time_of(&new)));
+            }
+        }
+        Ok(times)
+    }
+
     /// Returns the name of the output for a path from the root.
     pub(super) fn output_name(&self, path: &Path) -> Vec<u8> {
         let is_free = |name: &&Path| {
@@ -184,7 +215,9 @@ impl Mirror {
             {
                 let count_before = changes.written.len();
                 self.read_layer(upper, &path, changes)?;
-                if entry.metadata()?.permissions() != old.permissions() {
+                if entry.metadata()?.permissions() == old.permissions() {
+                    changes.touched.push(path);
+                } else {
                     changes.written.truncate(count_before);
                     changes.written.push(path);
                 }

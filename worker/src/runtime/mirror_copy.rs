@@ -5,23 +5,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{PermissionsExt, fchown, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::{Client, ClientError};
 use node::clock::Clock;
 use node::descriptors::path_of;
+use node::files::{set_time, time_of};
 use parking_lot::{Mutex, MutexGuard};
 use proto::ids::FileId;
 use proto::mirror::ADDED_FOLDER_MODE;
 use proto::time::{Duration, Instant};
 use proto::tree::{Folder, Node};
-use rustix::fs::{AtFlags, FileType, OFlags, statat};
+use rustix::fs::{AtFlags, FileType, OFlags, flistxattr, fremovexattr, statat};
+use rustix::process::{getegid, geteuid};
 
 use super::cancel::Cancel;
 use super::copy::{OWN_FOLDER, give};
@@ -39,6 +41,8 @@ const KEPT: Duration = Duration::from_secs(60);
 pub(super) struct Changes {
     pub(super) written: Vec<PathBuf>,
     pub(super) deleted: Vec<PathBuf>,
+    /// The other folders whose time, owner or attributes may have changed.
+    pub(super) touched: Vec<PathBuf>,
 }
 
 /// The input that is copied, and the user who gets the copy.
@@ -59,7 +63,7 @@ pub(super) struct MirrorCopy {
 
 #[derive(Debug, PartialEq, Eq)]
 enum EntryState {
-    Folder { mode: u32 },
+    Folder { mode: u32, stamp: Stamp },
     Other { mode: u32, inode: u64, stamp: Stamp },
 }
 
@@ -150,10 +154,14 @@ impl MirrorCopy {
         for entry in fs::read_dir(path_of(folder))? {
             let name = entry?.file_name();
             let state = EntryState::of(folder, &name)?;
-            if old.get(&name) != Some(&state) {
-                changes.written.push(path.join(&name));
-            } else if let EntryState::Folder { .. } = state {
+            let has_changed = old.get(&name) != Some(&state);
+            if let Some(mode) = state.folder_mode()
+                && old.get(&name).and_then(EntryState::folder_mode) == Some(mode)
+            {
+                changes.touched.extend(has_changed.then(|| path.join(&name)));
                 self.compare(&open_folder(folder, &name)?, &path.join(&name), changes)?;
+            } else if has_changed {
+                changes.written.push(path.join(&name));
             }
             names.insert(name);
         }
@@ -171,17 +179,25 @@ impl MirrorCopy {
         cancel: &Cancel,
     ) -> io::Result<()> {
         let root = open_root(root)?;
-        let mut by_folder = BTreeMap::<&Path, BTreeSet<&OsStr>>::new();
+        let mut by_folder = BTreeMap::<&Path, BTreeSet<&OsStr>>::from_iter(
+            changes.touched.iter().map(|path| (path.as_path(), BTreeSet::new())),
+        );
         for path in changes.written.iter().chain(&changes.deleted) {
             by_folder.entry(path.parent().unwrap_or(path)).or_default().extend(path.file_name());
         }
         for (path, names) in by_folder {
             let folder = open_folder(&root, path.as_os_str())?;
+            // A default access list would shape the copies.
+            remove_attributes(&folder)?;
             clear_except(&folder, &|name| !names.contains(OsStr::from_bytes(name)))?;
             for name in names {
                 if self.folders[path].contains_key(name) {
                     self.copy_entry(&folder, path, name, original, cancel)?;
                 }
+            }
+            if let Some((above, name)) = path.parent().zip(path.file_name()) {
+                self.finish(folder.into(), path, &original.path.join(path).metadata()?, original)?;
+                self.record(&open_folder(&root, above.as_os_str())?, above, name)?;
             }
         }
         Ok(())
@@ -234,24 +250,45 @@ impl MirrorCopy {
         let from = original.path.join(path).join(name);
         let to = path_of(folder).join(name);
         let found = from.symlink_metadata()?;
-        let mode = self.modes.get(&path.join(name)).copied().unwrap_or(OWN_FOLDER);
-        let finish = |copy: File, mode: u32| {
-            copy.set_permissions(Permissions::from_mode(mode))?;
-            copy.set_modified(found.modified()?)?;
-            original.user.map_or(Ok(()), |user| fchown(copy, Some(user.uid), Some(user.gid)))
-        };
         if found.is_symlink() {
-            symlink(fs::read_link(from)?, to)?;
+            symlink(fs::read_link(from)?, &to)?;
+            set_time(&to, Some(time_of(&found)))?;
         } else if found.is_dir() {
             fs::create_dir(to)?;
             let inner = open_folder(folder, name)?;
             self.fill(&inner, &path.join(name), original, cancel)?;
-            finish(inner.into(), mode | u32::from(ADDED_FOLDER_MODE))?;
+            self.finish(inner.into(), &path.join(name), &found, original)?;
         } else {
             let mut copy = File::create_new(to)?;
             io::copy(&mut File::open(from)?, &mut copy)?;
-            finish(copy, mode)?;
+            self.finish(copy, &path.join(name), &found, original)?;
         }
+        self.record(folder, path, name)
+    }
+
+    /// Gives a copy its mode, time and owner. `found` describes what it is a copy of.
+    fn finish(
+        &self,
+        copy: File,
+        path: &Path,
+        found: &Metadata,
+        original: &Original,
+    ) -> io::Result<()> {
+        let added_mode = if found.is_dir() { u32::from(ADDED_FOLDER_MODE) } else { 0 };
+        let mode = self.modes.get(path).copied().unwrap_or(OWN_FOLDER) | added_mode;
+        copy.set_permissions(Permissions::from_mode(mode))?;
+        copy.set_modified(found.modified()?)?;
+        let uid = original.user.map_or_else(|| geteuid().as_raw(), |user| user.uid);
+        let gid = original.user.map_or_else(|| getegid().as_raw(), |user| user.gid);
+        // Some file systems refuse any change of owners.
+        if copy.metadata().is_ok_and(|it| (it.uid(), it.gid()) == (uid, gid)) {
+            return Ok(());
+        }
+        fchown(copy, Some(uid), Some(gid))
+    }
+
+    /// Notes the present state of an entry of an open folder.
+    fn record(&mut self, folder: &OwnedFd, path: &Path, name: &OsStr) -> io::Result<()> {
         self.folders
             .entry(path.to_owned())
             .or_default()
@@ -265,10 +302,27 @@ impl EntryState {
         let found = statat(folder, name, AtFlags::SYMLINK_NOFOLLOW)?;
         let mode = found.st_mode;
         Ok(match FileType::from_raw_mode(mode) {
-            FileType::Directory => EntryState::Folder { mode },
+            FileType::Directory => EntryState::Folder { mode, stamp: Stamp::of(&found) },
             _ => EntryState::Other { mode, inode: found.st_ino, stamp: Stamp::of(&found) },
         })
     }
+
+    fn folder_mode(&self) -> Option<u32> {
+        match self {
+            EntryState::Folder { mode, .. } => Some(*mode),
+            EntryState::Other { .. } => None,
+        }
+    }
+}
+
+/// Removes the access lists and the user's extended attributes.
+fn remove_attributes(folder: &OwnedFd) -> io::Result<()> {
+    let mut names = vec![0u8; flistxattr(folder, &mut [0u8; 0]).unwrap_or(0)];
+    let length = flistxattr(folder, &mut names[..]).unwrap_or(0);
+    let is_of_task =
+        |name: &&[u8]| name.starts_with(b"user.") || name.starts_with(b"system.posix_acl");
+    let mut names = names[..length].split(|byte| *byte == 0).filter(is_of_task);
+    Ok(names.try_for_each(|name| fremovexattr(folder, name))?)
 }
 
 fn open_folder(above: &OwnedFd, path: &OsStr) -> io::Result<OwnedFd> {

@@ -14,7 +14,7 @@ use node::descriptors::path_of;
 use node::display::format_bytes;
 use proto::description::RESULT_OUTPUT;
 use proto::limits::{OUTPUTS_PER_TASK, PACKED_OUTPUT_BYTES, PACKED_TASK_BYTES};
-use proto::segment::{Output, OutputContent, OutputEntry, TREE_OUTPUT};
+use proto::segment::{NOTICE_PREFIX, Output, OutputContent, OutputEntry, TREE_OUTPUT};
 use proto::status::{Cause, OutputKind, TaskState};
 use rustix::fs::{FileType, fstat};
 
@@ -27,6 +27,7 @@ use super::inside::open_root;
 use super::listing::{Kind, Listed, Listing, Private, STREAMS, Sources, shown};
 use super::task::{Ending, Task};
 use crate::inputs::Inputs;
+use crate::logic::packing::add_notice;
 use crate::logic::patience::Patience;
 use crate::spawn::TaskUser;
 
@@ -77,6 +78,7 @@ pub(super) fn gather(
         _ => {}
     }
     let is_done = ending.state == TaskState::Done;
+    let has_filled_disk = ending.cause == Cause::DiskFull;
     let incomplete = |ending| {
         if is_done {
             Ending { state: TaskState::Failed, cause: Cause::OutputFailed, ..ending }
@@ -94,7 +96,7 @@ pub(super) fn gather(
         let mut ending = Ending { outputs: gathering.outputs, ..ending };
         if has_loss {
             ending = incomplete(ending);
-        } else if is_done && folder.has_notice {
+        } else if is_done && !folder.notices.is_empty() {
             ending.has_notice = true;
         }
         context.uploads.deliver(ending, gathering.delivery, folder.path(), cancel)
@@ -110,6 +112,8 @@ pub(super) fn gather(
             let _ = folder.explain(&why);
             with_streams(incomplete(ending), folder)
         }
+        // Collecting needs room too, and another attempt would fill the disk again.
+        Err(OutputError::Machine(_)) if has_filled_disk => with_streams(ending, folder),
         Err(OutputError::Machine(why) | OutputError::Storage(_, why)) => {
             context.tell_of_lost_outputs(task.spec.job, &why);
             cancel.wait(context.clock, context.clock.now() + FAILURE_PAUSE);
@@ -126,21 +130,23 @@ pub(super) fn of_cancelled(
     delivery: Delivery,
     cancel: &Cancel,
 ) -> Result<Delivered, OutputError> {
-    let mut largest_file = u64::MAX;
+    let mut size_limit = None;
     for smaller in SMALLER_FILES.map(Some).into_iter().chain([None]) {
         let mut gathering = Gathering::new(delivery.another(), cancel, folder.user());
-        gathering.largest_file = largest_file;
+        gathering.size_limit = size_limit.take();
         let error = match gathering.all(folder, sources, false).and_then(|_| gathering.try_once()) {
             Ok(delivered) => return Ok(delivered),
             Err(error) => error,
         };
         cut_stdout(folder);
         let Some(why) = error.into_reason() else { break };
-        let above = smaller.map(|bytes| format!(" above {}", format_bytes(bytes)));
-        let above = above.unwrap_or_default();
-        // The task may have replaced its standard error file.
-        _ = folder.explain(&format!("files{above} of this cancelled attempt are not kept: {why}"));
-        largest_file = smaller.unwrap_or_default();
+        match smaller {
+            Some(bytes) => size_limit = Some(SizeLimit { bytes, why, is_exceeded: false }),
+            // The task may have replaced its standard error file.
+            None => {
+                _ = folder.explain(&format!("files of this cancelled attempt are not kept: {why}"))
+            }
+        }
     }
     streams(folder, delivery, &cancel.only_killing())
 }
@@ -161,6 +167,14 @@ fn cut_stdout(folder: &mut TaskFolder) {
     }
 }
 
+/// The size above which the files of a cancelled attempt are left out.
+struct SizeLimit {
+    bytes: u64,
+    /// What went wrong without it.
+    why: String,
+    is_exceeded: bool,
+}
+
 struct Gathering<'a> {
     delivery: Delivery,
     cancel: &'a Cancel,
@@ -169,8 +183,8 @@ struct Gathering<'a> {
     outputs: Vec<Output>,
     /// Bytes that may still be packed.
     space: usize,
-    /// Files with more bytes are left out. Streams are not.
-    largest_file: u64,
+    /// It does not hold for streams.
+    size_limit: Option<SizeLimit>,
     private: Private,
     /// True if it waits for storage when it cannot read an output.
     waits: bool,
@@ -186,7 +200,7 @@ impl<'a> Gathering<'a> {
             user,
             outputs: Vec::new(),
             space: SPACE,
-            largest_file: u64::MAX,
+            size_limit: None,
             private: Private::Nothing,
             waits: false,
             inputs: None,
@@ -238,6 +252,10 @@ impl<'a> Gathering<'a> {
             write_notice(Code::UnmatchedOutput, &text)
         }));
         notes.extend(of_dropped);
+        if let Some(SizeLimit { bytes, why, is_exceeded: true }) = &self.size_limit {
+            let size = format_bytes(*bytes);
+            notes.push(format!("files above {size} of this cancelled attempt are not kept: {why}"));
+        }
         let mut oddities = listing.notes;
         if let more @ 1.. = oddities.len().saturating_sub(NOTES) {
             oddities.truncate(NOTES);
@@ -311,7 +329,10 @@ impl<'a> Gathering<'a> {
                     Ok(file) => file,
                     Err(error) => return Ok(listing.record_unreadable(&name, error)?),
                 };
-                if self.largest_file < u64::MAX && file.metadata()?.len() > self.largest_file {
+                if let Some(limit) = &mut self.size_limit
+                    && file.metadata()?.len() > limit.bytes
+                {
+                    limit.is_exceeded = true;
                     return Ok(());
                 }
                 match self.content(file, place, owner) {
@@ -365,6 +386,13 @@ impl<'a> Gathering<'a> {
                 Err(OutputError::Task(_)) => has_all = false,
                 Err(other) => return Err(other),
             }
+        }
+        // A standard error that has a block of the disk mostly has room in it too.
+        if let Some(notice) = &folder.unwritten_notice
+            && notice.len() + NOTICE_PREFIX.len() < self.space
+            && self.outputs.iter().all(|output| output.kind != OutputKind::Stderr)
+        {
+            add_notice(&mut self.outputs, notice);
         }
         Ok(has_all)
     }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use client::Selection;
 use mount::Alias;
-use node::input_walks::{Target, Walks};
+use node::input_walks::{Input, Need, Target};
 use proto::description::{PlaceholderValues, STDIN_INPUT, WORKDIR_INPUT, input_placeholder};
 use rustix::process::geteuid;
 
@@ -48,12 +48,8 @@ pub(super) struct TaskInput {
 }
 
 impl TaskInput {
-    /// Returns true if released scripts may depend on its link. They find a sample's name behind it.
-    fn stays_link(&self, view: &JobInputs) -> bool {
-        // A named script often starts programs that nobody reads here, and those ask for a file's name and index.
-        let walks = if is_folder(&self.path) { &view.walks.all } else { &view.walks.direct };
-        let may_need_name = view.walks.all.reads_links || !is_walked(walks, &self.name, &self.path);
-        self.has_own_name && may_need_name || stays_link(view, &self.name, &self.path)
+    fn need(&self, view: &JobInputs) -> Need {
+        need_of(view, &self.name, &self.path, self.has_own_name)
     }
 }
 
@@ -119,9 +115,19 @@ impl PerTaskInputs {
             .map(|own| (Path::new(&own.name), own.placeholder_path.as_path()))
     }
 
+    /// Returns the name of an input that the command walks, but that is a link in the folder `inputs`.
+    pub(super) fn missed_link(&self, view: &JobInputs, inputs: &Path) -> Option<&str> {
+        let is_missed = |own: &&TaskInput| {
+            view.walks.reach(&own.name, target_at(&own.path)) && inputs.join(&own.name).is_symlink()
+        };
+        self.0.iter().find(is_missed).map(|own| own.name.as_str())
+    }
+
     /// Returns true if the folder of the common inputs has these too.
     fn are_among_common(&self, view: &JobInputs) -> bool {
-        self.0.iter().all(|own| own.path == view.inputs.join(&own.name) && !own.stays_link(view))
+        let is_common = |own: &TaskInput| own.path == view.inputs.join(&own.name);
+        !view.walks.removes_copy
+            && self.0.iter().all(|own| is_common(own) && own.need(view) != Need::Link)
     }
 
     /// Shows all inputs in one folder of the mount, and returns its path, if [`PerTaskInputs::beside`] can give
@@ -140,12 +146,12 @@ impl PerTaskInputs {
         }
         let common = view.common_names().into_iter().map(|name| {
             let path = view.inputs.join(&name);
-            let stays_link = stays_link(view, &name, &path);
-            Candidate::of(name, path, None, provider, view).link_if(stays_link)
+            let need = need_of_common(view, &name);
+            Candidate::of(name, path, None, need, provider)
         });
         let own = self.0.iter().map(|own| {
-            Candidate::of(own.name.clone(), own.path.clone(), own.content.as_ref(), provider, view)
-                .link_if(own.stays_link(view))
+            let need = own.need(view);
+            Candidate::of(own.name.clone(), own.path.clone(), own.content.as_ref(), need, provider)
         });
         let all = Vec::from_iter(common.chain(own));
         let needs_copy = |it: &Candidate| it.is_walked && !it.is_mounted && it.content.is_none();
@@ -201,33 +207,36 @@ impl PerTaskInputs {
         for around in names.iter().filter_map(|name| name.parent()).filter(|around| *around != "") {
             fs::create_dir_all(links.join(around))?;
         }
-        let mut show = |name: &str, input: &Path| {
+        let mut show = |name: &str, input: &Path, need: Need| {
             let at = links.join(name);
+            if need == Need::Link {
+                return symlink(input, at);
+            }
             let is_cheap = || is_folder(input) && is_small(input);
             // Such a task may move its inputs, but no mount.
-            if !(may_change_inputs(view, folder) && is_cheap()) && mounts.show_folder(input, &at)? {
+            let may_move =
+                may_change_inputs(view, folder) && (view.walks.replaces(name) || is_cheap());
+            if !may_move && mounts.show_folder(input, &at)? {
+                return Ok(());
+            }
+            let needs_copy = view.walks.makes_hard_links || view.walks.replaces(name);
+            let may_mount = need == Need::Real && !needs_copy && !is_small(input);
+            if may_mount && mounts.show_file(input, &at)? {
                 return Ok(());
             }
             // A large copy for each task costs too much unless the command needs it.
-            if !is_walked(&view.walks.all, name, input) && !is_cheap() {
+            if need != Need::Real && !is_cheap() {
                 return symlink(input, at);
             }
             copy(input, &at, None, cancel).and_then(|()| copy_attributes(input, &at))
         };
         for name in &common {
-            let input = view.inputs.join(name);
-            // The task has its own layer of that folder.
-            if name == WORKDIR_INPUT || stays_link(view, name, &input) {
-                symlink(input, links.join(name))?;
-            } else {
-                show(name, &input)?;
-            }
+            show(name, &view.inputs.join(name), need_of_common(view, name))?;
         }
         for own in &mut self.0 {
             let at = links.join(&own.name);
-            if own.stays_link(view) {
-                symlink(&own.path, at)?;
-            } else if own.is_copy && is_folder(&own.path) {
+            let need = own.need(view);
+            if need != Need::Link && own.is_copy && is_folder(&own.path) {
                 // The path of a placeholder must stay a folder too.
                 if !view.spec.options.fills_inputs && move_folder(&own.path, &at).is_ok() {
                     own.placeholder_path.clone_from(&at);
@@ -237,7 +246,7 @@ impl PerTaskInputs {
                 }
                 own.path = at;
             } else {
-                show(&own.name, &own.path)?;
+                show(&own.name, &own.path, need)?;
             }
         }
         for around in names.iter().flat_map(|name| name.ancestors().skip(1)) {
@@ -262,24 +271,17 @@ impl<'a> Candidate<'a> {
         name: String,
         path: PathBuf,
         content: Option<&'a Selection>,
+        need: Need,
         provider: &Inputs,
-        view: &JobInputs,
     ) -> Candidate<'a> {
-        // The task has its own layer of that folder.
-        let is_data = name != WORKDIR_INPUT;
         Candidate {
             is_mounted: provider.is_in_mount(&path),
-            is_folder: is_data && is_folder(&path),
-            is_walked: is_data && is_walked(&view.walks.all, &name, &path),
+            is_folder: need != Need::Link && is_folder(&path),
+            is_walked: need == Need::Real,
             name,
             path,
             content,
         }
-    }
-
-    /// Takes away the reasons to make it real, if `stays_link` is true.
-    fn link_if(self, stays_link: bool) -> Candidate<'a> {
-        if stays_link { Candidate { is_folder: false, is_walked: false, ..self } } else { self }
     }
 }
 
@@ -297,17 +299,28 @@ fn move_folder(from: &Path, to: &Path) -> io::Result<()> {
     fs::set_permissions(to, permissions)
 }
 
-/// Returns true if the command or its script would miss the content of an input, were that behind a link.
-fn is_walked(walks: &Walks, name: &str, path: &Path) -> bool {
-    let has_kind =
-        |is_kind: fn(&fs::Metadata) -> bool| path.symlink_metadata().is_ok_and(|it| is_kind(&it));
-    walks.need_real(name, Target::Folder) && has_kind(fs::Metadata::is_dir)
-        || walks.need_real(name, Target::File) && has_kind(fs::Metadata::is_file)
+fn need_of(view: &JobInputs, name: &str, path: &Path, has_own_name: bool) -> Need {
+    let is_read_only = || path.metadata().is_ok_and(|found| found.permissions().readonly());
+    match view.walks.need_of(Input { name, target: target_at(path), has_own_name }) {
+        Need::Either if view.walks.removes_copy && is_read_only() => Need::Link,
+        need => need,
+    }
 }
 
-/// Returns true if the command reads the links of inputs, and does not walk this one.
-fn stays_link(view: &JobInputs, name: &str, path: &Path) -> bool {
-    view.walks.all.needs_links && !is_walked(&view.walks.all, name, path)
+fn target_at(path: &Path) -> Target {
+    match path.symlink_metadata() {
+        Ok(found) if found.is_dir() => Target::Folder,
+        Ok(found) if found.is_file() => Target::File,
+        _ => Target::Other,
+    }
+}
+
+fn need_of_common(view: &JobInputs, name: &str) -> Need {
+    // The task has its own layer of that folder.
+    if name == WORKDIR_INPUT {
+        return Need::Link;
+    }
+    need_of(view, name, &view.inputs.join(name), false)
 }
 
 /// Returns true for a task of root, unless a checkpoint would lack its changes.

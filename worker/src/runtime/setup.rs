@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use client::Notes;
 use client::internal::Code;
+use node::input_walks::advice_for_link;
 use proto::description::PlaceholderValues;
 use proto::flow::INPUTS_FOLDER;
 
@@ -129,6 +130,10 @@ impl Setup {
         stage.show_step_inputs(task.spec, folder, cancel)?;
         let mut notes = Notes::default();
         notes.push(Code::IncompleteInput, input_gaps);
+        // Only a worker reads the scripts that the command names.
+        if let Some(view) = view {
+            notes.push(Code::LinkedInput, own.missed_link(view, &inputs).map(advice_for_link));
+        }
         notes.push(Code::Checkpoint, resumed.as_ref().and_then(|resumed| resumed.note.clone()));
         if options.autosaves && stable_paths.is_none() {
             notes.push(Code::Checkpoint, [UNSTABLE.to_owned()]);

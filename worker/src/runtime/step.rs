@@ -105,6 +105,26 @@ impl StepTask {
         self.report.outcome == Outcome::Ran
     }
 
+    /// Returns the notices of earlier tasks for which this one must speak, because their jobs will be dropped.
+    pub(super) fn take_notices(&mut self) -> BTreeSet<String> {
+        if self.rules.is_temporary {
+            BTreeSet::new()
+        } else {
+            std::mem::take(&mut self.report.notices)
+        }
+    }
+
+    /// Returns its report, which passes on the first of its own notices if its job will be dropped.
+    pub(super) fn report_with(&self, mut notices: impl Iterator<Item = String>) -> Report {
+        let mut report = self.report.clone();
+        if self.rules.is_temporary {
+            let place = format!("{} {}", self.step, self.title);
+            let place = place.trim_end();
+            report.notices.extend(notices.next().map(|it| format!("in its source {place}: {it}")));
+        }
+        report
+    }
+
     /// Returns the values for the patterns of outputs. A task's number and its whole row do not reach it.
     pub(super) fn placeholders(&self) -> Vec<(String, &[u8])> {
         self.values

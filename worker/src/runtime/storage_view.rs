@@ -85,12 +85,16 @@ impl StorageView {
         replica_count: u8,
         cancel: &Cancel,
     ) -> Result<Option<Claim>, u64> {
-        let Some(Room { replicas, .. }) = self.room(replica_count) else { return Ok(None) };
+        let Some(Room { replicas, free_bytes }) = self.room(replica_count) else { return Ok(None) };
         let lengths: BTreeMap<BlockId, u64> =
             blocks.map(|source| (source.block, source.length)).collect();
-        if let Some(claim) =
-            self.try_claim(Need::of(lengths.values().sum(), replicas), replica_count, cancel)
-        {
+        let bytes = lengths.values().sum();
+        let fits = |bytes| Need::of(bytes, replicas).fits(&free_bytes);
+        if fits(bytes) && !fits(bytes * (replicas as u64 + 1)) {
+            // Storage may share this worker's disk, and not have reported yet what the task has written to it.
+            cancel.wait(self.clock, self.clock.now() + REPORT_DELAY);
+        }
+        if let Some(claim) = self.try_claim(Need::of(bytes, replicas), replica_count, cancel) {
             return Ok(Some(claim));
         }
         // Storage may have some of the blocks already.

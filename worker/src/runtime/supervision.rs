@@ -36,6 +36,9 @@ pub(super) const EXIT_KILLED: i32 = -9;
 /// memory is the machine's fault.
 const START_BYTES: u64 = 8 << 20;
 
+const MET_FULL_DISK: &str = "the worker's disk was full while the task wrote to it; if the task has \
+                             ignored an error, its files are incomplete";
+
 const CUT_SHORT: &str = "processes that the task had left running were killed, so their output may be \
                          incomplete: end the script with `wait`, or stop them";
 
@@ -193,6 +196,7 @@ impl<'a> Supervision<'a> {
                     peak_memory_bytes,
                     left_no_processes,
                     stdout_error,
+                    stderr_error,
                     is_cut_short,
                     ..
                 }) => {
@@ -208,11 +212,12 @@ impl<'a> Supervision<'a> {
                     self.measure(None);
                     let peak_memory_bytes = peak_memory_bytes.max(self.memory.peak_bytes);
                     let cpu = Duration::from_micros(cpu_us);
-                    let end = self.end(exit_code);
-                    if folder.has_checkpoints {
-                        // A save may still be reading what the task has written last.
-                        self.disk.look(folder);
+                    self.disk.look(folder);
+                    // The complaint about a full disk is often the only trace of it.
+                    if stderr_error.is_some_and(|it| [libc::ENOSPC, libc::EDQUOT].contains(&it)) {
+                        self.disk.note_failed_write();
                     }
+                    let end = self.doubt_after_full_disk(self.end(exit_code), folder);
                     let was_full = self.disk.was_full || self.has_outgrown_disk;
                     let has_whole_files = self.excess().is_none() && self.disk.has_whole_files();
                     return Ok(Ended {
@@ -249,6 +254,21 @@ impl<'a> Supervision<'a> {
                 }
             }
         }
+    }
+
+    /// Released scripts may deal with a full disk themselves, so their exit code holds, with a notice. A run
+    /// or a flow would put cut files in the place of the user's, so its task fails.
+    fn doubt_after_full_disk(&self, end: End, folder: &mut TaskFolder) -> End {
+        if end != End::Succeeded || !self.disk.has_met_full_disk(folder) {
+            return end;
+        }
+        let options = &self.task.spec.options;
+        if options.mirrored.is_some() || options.step_plan.is_some() {
+            return End::Failed { exit_code: 0, cause: Cause::DiskFull };
+        }
+        let notice = write_notice(Code::FullDisk, MET_FULL_DISK);
+        folder.unwritten_notice = folder.explain(&notice).is_err().then_some(notice);
+        end
     }
 
     /// Ends a task whose many processes have left its helper no CPU time. If the attempt were lost, the

@@ -404,6 +404,7 @@ impl Helper {
             peak_memory_bytes,
             left_no_processes,
             stdout_error,
+            stderr_error: child.pipes[1].error,
             is_cut_short: child.is_cut_short,
         })
     }

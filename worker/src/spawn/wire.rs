@@ -130,6 +130,8 @@ pub(crate) enum Answer {
         left_no_processes: bool,
         /// The number of the error by which standard output was lost. The process was then killed.
         stdout_error: Option<i32>,
+        /// The same for standard error. The process has gone on.
+        stderr_error: Option<i32>,
         /// True if other processes of the task were killed while they could still print.
         is_cut_short: bool,
     },

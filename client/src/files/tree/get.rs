@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 
 use proto::ids::FileId;
 use proto::tree::{Entry, Folder, ModificationTime, Node};
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, utimensat};
 
 use super::{SMALL_BYTES, TreeProgress, Window, deeper};
 use crate::connection::blocking::Client;
@@ -246,18 +245,11 @@ fn new_file(path: &Path) -> Result<File, ClientError> {
 }
 
 fn set_time(path: &Path, modified: Option<ModificationTime>) -> Result<(), ClientError> {
-    let Some(modified) = modified else {
+    if modified.is_none() {
         return Ok(());
-    };
-    let times = Timestamps {
-        last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
-        last_modification: Timespec {
-            tv_sec: modified.seconds,
-            tv_nsec: i64::from(modified.nanoseconds),
-        },
-    };
-    utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)
-        .map_err(|it| ClientError::file("set the time of", path, it.into()))
+    }
+    node::files::set_time(path, modified)
+        .map_err(|it| ClientError::file("set the time of", path, it))
 }
 
 #[cfg(test)]

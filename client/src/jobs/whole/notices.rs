@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use proto::limits::BLOCK_BYTES;
-use proto::segment::NOTICE_PREFIX;
 use proto::status::{OutputKind, TaskState};
 
 use super::details::Details;
@@ -15,7 +14,7 @@ use super::old_workers::Doubt;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
-use crate::notes::{Code, Notes, read_notice};
+use crate::notes::{Code, Notes, last_notices, read_notice};
 use crate::results::outputs::output_length;
 
 /// The number of different notices that are shown.
@@ -142,9 +141,7 @@ impl Client {
                 let Some(stderr) = stderr.filter(|_| byte_count < READ_BYTES) else { continue };
                 let length = output_length(stderr);
                 let end = self.read_output_piece(stderr, length.saturating_sub(END_BYTES))?;
-                let lines = end.trim_ascii_end().rsplit(|byte| *byte == b'\n');
-                for line in lines.map_while(|line| line.strip_prefix(NOTICE_PREFIX.as_bytes())) {
-                    let line = String::from_utf8_lossy(line);
+                for line in last_notices(&end) {
                     let (code, text) = read_notice(&line);
                     let notice = Notice { text: plain(text.as_bytes()), code };
                     found.entry(notice).or_default().insert(task.task_index);

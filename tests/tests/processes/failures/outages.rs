@@ -150,6 +150,24 @@ fn outputs_take_scarce_room_in_turn_and_the_files_of_repeated_attempts_can_give_
 }
 
 #[test]
+fn an_output_that_waits_takes_no_room_on_a_disk_that_storage_shares_with_its_worker() {
+    if !has(Need::Root) {
+        return;
+    }
+    let home = Cluster::home_in(&std::env::temp_dir());
+    let _disk = SmallDisk::mount(home.place().join("disk"), "300m");
+    home.prints(
+        r#"export REMUDA_CLUSTER=$PWD/disk/cluster; trap 'remuda dev stop --dir $REMUDA_CLUSTER >&2' EXIT
+        remuda dev --detach --dir $REMUDA_CLUSTER --masters 1 --storage 1 --workers 1 --slots 2 >&2
+        remuda submit --name large -- sh -c 'head -c 160M /dev/urandom >$REMUDA_OUTPUTS/file' >&2
+        until remuda explain large | grep -q 'no room\|are full'; do sleep 0.2; done
+        test $(du -sm $REMUDA_CLUSTER/storage-1 | cut -f1) -lt 20
+        remuda submit --wait -- echo small >&2; remuda logs last; remuda cancel large >&2"#,
+        "small\n",
+    );
+}
+
+#[test]
 fn a_disk_that_others_fill_fails_no_task_and_prevents_no_later_save() {
     if !has(Need::Root) {
         return;

@@ -27,6 +27,17 @@ fn equal_jobs_have_the_uuids_of_release_4() {
     );
 }
 
+/// Release 0.4.0 prints these UUIDs. Its `find` saw nothing without the slash.
+#[test]
+fn only_a_job_whose_walk_missed_its_input_in_release_4_has_another_uuid() {
+    Cluster::start(&["--masters", "1", "--storage", "1", "--workers", "1"]).prints(
+        r#"first=$(remuda submit --hold --reuse -- true)
+        uuid() { remuda submit --hold --reuse --input all=job:$first -- sh -c "find \$REMUDA_INPUTS/$1"; }
+        uuid all/; uuid all | grep -vc 50b750c5-7f62-86f8-b143-2c2baf70a3c8"#,
+        "67d36b1c-ccca-86e4-81c5-ca942ea0e5f3\n1\n",
+    );
+}
+
 #[test]
 fn the_number_of_cpus_does_not_count_although_a_released_uuid_has_it() {
     Cluster::start(&["--masters", "1", "--storage", "1", "--workers", "1", "--slots", "2"]).prints(

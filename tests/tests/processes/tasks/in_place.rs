@@ -118,6 +118,20 @@ fn a_forgotten_job_in_place_holds_the_next_one_back_only_until_its_worker_has_st
 }
 
 #[test]
+fn a_job_that_reuses_all_its_tasks_waits_for_no_cancelled_task_and_can_be_forgotten() {
+    let lab = Lab::start(1, Equipment::default());
+    let reusing = "remuda submit --name reusing --reuse --in-place --wait -- true";
+    lab.site.ok(SLOW_TO_STOP);
+    lab.site.await_ok("test -s shared/log");
+    lab.site
+        .ok(&format!("cd shared; {reusing}; remuda cancel old; {reusing}; remuda forget reusing"));
+    lab.site.prints(
+        "cd shared; touch go; remuda submit --in-place --wait -- cat log >../said; remuda logs last | xargs",
+        "first last\n",
+    );
+}
+
+#[test]
 fn a_worker_that_left_before_a_restart_delays_no_job_after_a_later_cancellation() {
     let mut lab = Lab::start(1, Equipment::default());
     lab.serve("worker-2", "");

@@ -86,8 +86,82 @@ fn single_files_are_real_for_a_command_or_script_that_walks_them() {
             mkdir code; echo 'cd $REMUDA_INPUTS; find . -type f | grep -vc part' >code/walk.sh
             printf '#!/bin/sh\nhere=$(dirname $(readlink -f "$0"))\nsh -eu $here/walk.sh\n' >code/start; chmod +x code/start
             run $inputs --workdir code -- ./start
-            run $inputs --input code/walk.sh -- sh -c 'sh "$REMUDA_INPUTS/walk.sh"'"#,
-            "6 1200003\n4 800002\n0\n3\n4\n",
+            run $inputs --input code/walk.sh -- sh -c 'sh "$REMUDA_INPUTS/walk.sh"'
+            run $inputs --input-paths -- sh -ec 'tar -cP {input:one} {input:ref} {input:part} | tar -xPO | wc -l'
+            run $inputs --input-paths -- find {input:one} -type f -printf '%f\n'
+            mkdir -p samples/0; touch samples/0/a; echo 'find "$1" -type f -printf "%f\n"' >code/list.sh
+            run --input sample=samples/{index} --workdir code -- sh -c 'sh list.sh $REMUDA_INPUTS/sample'"#,
+            "6 1200003\n4 800002\n0\n3\n4\n400002\none\na\n",
+        );
+    }
+}
+
+#[test]
+fn root_edits_a_large_file_that_it_has_walked_and_moves_a_large_folder() {
+    if !has(Need::Root) {
+        return;
+    }
+    with_results().prints(
+        r#"remuda submit --wait --name large -- sh -c 'seq 600000 >$REMUDA_OUTPUTS/data' >&2
+        remuda submit --wait --input p=job:large/0/data -- sh -ec 'cd $REMUDA_INPUTS; find . -type f; sed -i 1d p; wc -l <p' >&2
+        remuda logs last --stdout; mkdir lib; seq 600000 >lib/a
+        remuda submit --wait --input lib --input p=job:large/0 -- sh -ec 'mv $REMUDA_INPUTS/lib $REMUDA_INPUTS/p .; cat lib/a p/data | wc -l' >&2
+        remuda logs last --stdout"#,
+        "./p\n599999\n1200000\n",
+    );
+}
+
+#[test]
+fn a_link_that_a_named_script_would_miss_gets_a_notice() {
+    with_results().prints(
+        r#"echo 'find $REMUDA_INPUTS -type f | perl -pe 1' >walk.sh
+        remuda submit --wait --input walk.sh --input p=job:made/0/data -- sh -c 'sh $REMUDA_INPUTS/walk.sh' 2>&1 | grep -o 'p is a link'"#,
+        "p is a link\n",
+    );
+}
+
+#[test]
+fn a_walk_costs_a_worker_of_root_no_copy_of_a_large_file() {
+    if !has(Need::Root) || !has(Need::Fuse) {
+        return;
+    }
+    with_results().prints(
+        r#"seq 600000 >large
+        run --input large --input p=job:made/0/small -- sh -ec 'cd $REMUDA_INPUTS; find . -type f | sort; du -xsm . | cut -f1; wc -l <large'
+        grep -c "$PWD/.*/tasks/" /proc/mounts || true"#,
+        "./large\n./p/a\n1\n600000\n0\n",
+    );
+}
+
+#[test]
+fn an_ordinary_user_removes_a_copy_of_an_input_folder() {
+    if !has(Need::Root) {
+        return;
+    }
+    with_ordinary_worker("materialise").site.prints(
+        r#"mkdir ref; echo r >ref/a; submit --name made -- sh -c 'echo p >$REMUDA_OUTPUTS/a'
+        run --input ref --input p=job:made/0 -- sh -ec 'for it in ref p; do cp -r $REMUDA_INPUTS/$it work; cat work/a; rm -r work; done'
+        run --input ref --input p=job:made/0 -- sh -ec 'find $REMUDA_INPUTS/p -name a | wc -l; cp -r $REMUDA_INPUTS/ref work; rm -r work'"#,
+        "r\np\n1\n",
+    );
+}
+
+#[test]
+fn a_single_file_of_a_job_keeps_its_own_name() {
+    if !has(Need::Root) || !has(Need::Fuse) {
+        return;
+    }
+    for lab in [Lab::start(1, Equipment::default()), with_ordinary_worker("materialise")] {
+        lab.site.prints(
+            r#"submit --name made -- sh -c 'echo >$REMUDA_OUTPUTS/model.csv'
+            name='import pathlib; print(pathlib.Path("m").resolve().name)'
+            for path in 0 '{task}'; do
+                for walk in : 'find . -type f'; do
+                    run --input m=job:made/$path/model.csv -- sh -ec "cd \$REMUDA_INPUTS; $walk; /usr/bin/python3 -c '$name'" 2>said
+                done
+                run --input-paths --input m=job:made/$path/model.csv -- basename {input:m}
+            done"#,
+            &"model.csv\n".repeat(6),
         );
     }
 }
@@ -107,8 +181,12 @@ fn released_scripts_still_read_the_links_of_folders() {
             run --input all=job:made/0 -- sh -ec 'cd $(readlink $REMUDA_INPUTS/all); ls data'
             run $inputs -- sh -ec 'cd $REMUDA_INPUTS; find sample -type f'
             remuda submit --dry-run $inputs -- sh -ec 'cd $REMUDA_INPUTS; realpath sample; find sample' 2>&1 | grep -o 'sample is a link'
-            remuda submit --dry-run --each-file list -- sh -ec 'cd $REMUDA_INPUTS; realpath file; find . -type f' 2>&1 | grep -o 'file is a link'"#,
-            "s1\na\ndata\ndata\nsample/a\nsample is a link\nfile is a link\n",
+            remuda submit --dry-run --each-file list -- sh -ec 'cd $REMUDA_INPUTS; realpath file; find . -type f' 2>&1 | grep -o 'file is a link'
+            name='import pathlib; print(pathlib.Path("file").resolve().name)'
+            both="cd \$REMUDA_INPUTS; find . -type f >/dev/null; /usr/bin/python3 -c '$name'"
+            run --each-line list --input file=samples/{line}/a -- sh -ec "$both" 2>said
+            remuda submit --dry-run --each-file list -- sh -ec "$both" 2>&1 | grep -o 'file is a link'"#,
+            "s1\na\ndata\ndata\nsample/a\nsample is a link\nfile is a link\na\nfile is a link\n",
         );
     }
 }

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use memchr::memmem;
@@ -12,11 +13,13 @@ use proto::description::FOR_GET_FOLDER;
 use proto::mirror::{MirrorReport, REPORT_OUTPUT};
 use proto::tree::ModificationTime;
 use rustix::fs::{FileType, Mode, OFlags, Stat, fstat};
+use rustix::process::{getegid, geteuid};
 
 use super::{Kind, Listed, Listing, STREAMS, Sources, Visit};
 use crate::runtime::folder::TaskFolder;
 use crate::runtime::inside::open_inside;
 use crate::runtime::mirror::Mirror;
+use crate::runtime::per_task_inputs::runs_as_root;
 
 /// The bytes that a search reads at once.
 const SEARCH_BYTES: u64 = 256 << 10;
@@ -27,15 +30,35 @@ impl Listing<'_> {
         let changes = mirror.changes()?;
         let looked_for = mirror.lookups.looked_for(&changes.written)?;
         let deleted = changes.deleted.iter().map(|path| mirror.output_name(path)).collect();
-        self.report = Some(MirrorReport { deleted, looked_for, listed, ..MirrorReport::default() });
+        let has_unseen_lookups = !mirror.lookups.can_see()?;
+        self.report = Some(MirrorReport {
+            deleted,
+            folder_times: mirror.folder_times()?,
+            looked_for,
+            listed,
+            has_written_as_root: !changes.written.is_empty() && runs_as_root(folder),
+            has_unseen_lookups,
+            ..MirrorReport::default()
+        });
         for path in &changes.written {
             self.add_path(&mirror.root, path, mirror.output_name(path))?;
+        }
+        for (path, found) in mirror.touched_folders()? {
+            self.report_owner(&mirror.output_name(path), found.uid(), found.gid());
         }
         let root_ending = mirror.root_ending();
         let attempt_folder = root_ending.split(|byte| *byte == b'/').next().unwrap_or_default();
         // It would arrive far from where the same command puts it on the user's machine.
         if self.listed.iter().any(|output| memmem::find(&output.name, attempt_folder).is_some()) {
             self.lose("the task has named a file after a path of the worker: use relative paths and items".into());
+        }
+        for output in &mut self.listed {
+            // As after `ln -s $PWD/a`. The rest is the path on the user's machine.
+            if let Kind::Link(target) = &mut output.kind
+                && let Some(start) = memmem::find(target, &[&root_ending[..], b"/"].concat())
+            {
+                target.drain(..start + root_ending.len());
+            }
         }
         let mut report = self.report.take().unwrap_or_default();
         let way_to_root = b"../".repeat(mirror.start.iter().count().max(1));
@@ -91,7 +114,18 @@ impl Listing<'_> {
         Ok(())
     }
 
+    /// What a task makes is its own, and what it gets may be the worker's.
+    fn report_owner(&mut self, name: &[u8], uid: u32, gid: u32) {
+        let Some(report) = &mut self.report else { return };
+        if uid != geteuid().as_raw() && self.user.is_none_or(|user| user.uid != uid) {
+            report.with_other_user.insert(name.to_vec());
+        } else if gid != getegid().as_raw() && self.user.is_none_or(|user| user.gid != gid) {
+            report.with_other_group.insert(name.to_vec());
+        }
+    }
+
     pub(super) fn add_to_report(&mut self, name: &[u8], found: &Stat) {
+        self.report_owner(name, found.st_uid, found.st_gid);
         let Some(report) = &mut self.report else { return };
         let time =
             ModificationTime { seconds: found.st_mtime, nanoseconds: found.st_mtime_nsec as u32 };

@@ -1,0 +1,133 @@
+//! Splits a script roughly into commands and words. It drops the quotes, so that it also sees the code of inner shells.
+
+/// The programs that never ask for the name behind a link unless the text shows it, and the words of the shell's own.
+const PLAIN_PROGRAMS: &str = "\
+    : [ awk basename break bzip2 cat cd cksum continue cp cut date dirname done echo egrep exit \
+    export fgrep fi find for grep gzip head local ls mapfile md5sum mkdir paste popd printf pushd \
+    read readarray readlink realpath return rm sed set sha1sum sha256sum sha512sum shift sleep sort \
+    tail tar tee test touch tr true uniq wc xz zcat zstd";
+
+/// The words behind which a command begins.
+const BEFORE_PROGRAM: &str = "! bash do elif else function if sh then while xargs";
+
+/// The words behind which `find` is a part of a message. They have lost their apostrophes.
+const BEFORE_VERB: &str = "cannot cant couldnt not to";
+
+/// Returns a text without comments, quotes, braces, continued lines and the parentheses of `find`.
+pub(super) fn plain(text: &str) -> String {
+    let text = text.replace("\\\n", " ").replace("\\(", " ").replace("\\)", " ");
+    let text = text.replace("$(pwd)", ".").replace("$PWD", ".");
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#')).map(|line| {
+        // Behind an open quote, the sign begins no comment.
+        let is_closed =
+            |code: &&str| ['"', '\''].iter().all(|it| code.matches(*it).count() % 2 == 0);
+        line.split(" # ").next().filter(is_closed).unwrap_or(line)
+    });
+    let lines = lines
+        .map(|line| Vec::from_iter(without_patterns(line).split(' ').map(plain_word)).join(" "));
+    Vec::from_iter(lines).join("\n").replace(['"', '\'', '}'], "")
+}
+
+/// Makes one plain word of each quoted pattern of grep, which may be empty, or look like several words or commands.
+fn without_patterns(line: &str) -> String {
+    let mut pieces = line.split_inclusive("grep ");
+    let mut text = pieces.next().unwrap_or_default().to_owned();
+    for mut rest in pieces {
+        while let Some(start) = rest.find(['"', '\'', ';', '|', '&'])
+            && let quote @ ("\"" | "'") = &rest[start..=start]
+            && let Some((inner, after)) = rest[start + 1..].split_once(quote)
+        {
+            let is_pattern = rest[..start].ends_with(' ') && !inner.starts_with('$');
+            text.extend([&rest[..start], if is_pattern { "pattern" } else { inner }]);
+            rest = after;
+        }
+        text.push_str(rest);
+    }
+    text
+}
+
+fn plain_word(word: &str) -> String {
+    let word =
+        word.strip_prefix("-C").map_or_else(|| word.to_owned(), |folder| format!("-C {folder}"));
+    let mut pieces = word.split('{');
+    let mut text = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let (inner, rest) = piece.split_once('}').unwrap_or((piece, ""));
+        let inner = match inner.split_once(':') {
+            // A variable with a default.
+            Some((name, _)) if text.ends_with('$') => name,
+            _ if inner.contains(',') && piece.contains('}') => "*",
+            _ => inner,
+        };
+        text.extend([inner, rest]);
+    }
+    text
+}
+
+/// How a command follows the one before it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Next,
+    IntoSubshell,
+    OutOfSubshell,
+    /// A command with a substitution comes twice: in its parts, and then as a whole.
+    Again,
+}
+
+pub(super) fn commands_of(text: &str) -> impl Iterator<Item = (Step, &str)> {
+    text.split([';', '|', '&', '\n']).flat_map(|command| {
+        let steps = command.matches(['(', ')', '`']).map(|sign| match sign {
+            "(" => Step::IntoSubshell,
+            ")" => Step::OutOfSubshell,
+            _ => Step::Next,
+        });
+        let whole = command.contains(['(', '`']).then_some((Step::Again, command));
+        [Step::Next].into_iter().chain(steps).zip(command.split(['(', ')', '`'])).chain(whole)
+    })
+}
+
+/// Returns false if all programs of a text are among [`PLAIN_PROGRAMS`] or these scripts and functions.
+pub(super) fn starts_other_program(text: &str, known: &[&str]) -> bool {
+    let text = text.replace(" -execdir ", ";").replace(" -exec ", ";");
+    let text = text.replace(">&", ">").replace("$(", "(");
+    text.split([';', '|', '&', '\n', '(', ')', '`']).any(|command| {
+        let words = Vec::from_iter(command.split_whitespace());
+        let is_known = |path: &str| path.rsplit('/').next().is_some_and(|it| known.contains(&it));
+        program_of(&words)
+            .is_some_and(|(program, _)| !is_among(PLAIN_PROGRAMS, program) && !is_known(program))
+    })
+}
+
+/// Returns the program of a command, and its arguments.
+pub(super) fn program_of<'a>(words: &'a [&'a str]) -> Option<(&'a str, &'a [&'a str])> {
+    let end = words.iter().position(|word| word.starts_with(['<', '>'])).unwrap_or(words.len());
+    let position = words[..end].iter().position(|word| {
+        !word.starts_with('-') && !word.contains('=') && !is_among(BEFORE_PROGRAM, word)
+    })?;
+    Some((words[position], &words[position + 1..end]))
+}
+
+fn is_among(list: &str, word: &str) -> bool {
+    let name = word.trim_start_matches("/usr").trim_start_matches("/bin/");
+    list.split(' ').any(|known| known == name)
+}
+
+/// Returns the arguments of a program, if it is among these words.
+pub(super) fn after<'a>(words: &'a [&'a str], program: &str) -> Option<&'a [&'a str]> {
+    let position = words.iter().position(|word| word.rsplit('/').next() == Some(program))?;
+    let (before, rest) = words.split_at(position);
+    let is_in_message = before.iter().any(|word| ["die", "echo", "log", "printf"].contains(word))
+        || before
+            .last()
+            .is_some_and(|word| BEFORE_VERB.split(' ').any(|it| word.eq_ignore_ascii_case(it)));
+    (!is_in_message).then(|| &rest[1..])
+}
+
+pub(super) fn has_flag(words: &[&str], letter: char) -> bool {
+    words.iter().any(|word| word.starts_with('-') && has_letter(word, letter))
+}
+
+pub(super) fn has_letter(word: &str, letter: char) -> bool {
+    let letters = word.strip_prefix('-').unwrap_or(word);
+    letters.chars().all(char::is_alphabetic) && letters.contains(letter)
+}
