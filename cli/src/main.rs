@@ -9,6 +9,7 @@ mod flags;
 #[cfg(test)]
 mod json_page;
 mod keyboard;
+mod signals;
 
 use std::process::ExitCode;
 
@@ -23,6 +24,7 @@ fn main() -> ExitCode {
         _ => {}
     }
     allocator::keep_block_buffers();
+    signals::undo_inherited_settings();
     let ended = match entry {
         Some(launch::private::SERVERS_ENTRY) => launch::private::servers_main(),
         Some(launch::private::WORKER_ENTRY) => launch::private::worker_main(),

@@ -14,11 +14,14 @@ pub(crate) struct AllowedGaps {
     names: Vec<Pattern>,
     /// The others, from the root.
     paths: Vec<Pattern>,
+    /// True after `--allow-missing '*'`.
+    pub(crate) has_all: bool,
 }
 
 impl AllowedGaps {
     pub(crate) fn of(typed: &[PathBuf], current: &Path) -> AllowedGaps {
-        let mut all = AllowedGaps::default();
+        let has_all = typed.iter().any(|path| path.as_os_str() == "*");
+        let mut all = AllowedGaps { has_all, ..AllowedGaps::default() };
         // A real name may have the signs of a pattern, so each counts both ways.
         let literal = |path: &Path| escape(path.as_os_str().as_bytes());
         for path in typed {

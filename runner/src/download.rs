@@ -3,23 +3,27 @@
 //! A file is replaced only if it still is what the task has seen. The names come from another machine, so
 //! nothing is written outside the current folder, through a link, or to a hidden path that was not named.
 
+mod folders;
+mod links;
+
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsStr;
 use std::fs::{self, Permissions};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Component, Path, PathBuf};
 
-use client::internal::Partial;
+use client::internal::{Partial, umask};
 use client::{Client, ClientError};
+use node::files::set_time;
 use proto::description::MIRROR_ROOT;
 use proto::ids::{FileId, JobId};
-use proto::mirror::{ADDED_FOLDER_MODE, MirrorReport, REPORT_OUTPUT};
+use proto::mirror::{MirrorReport, REPORT_OUTPUT};
 use proto::segment::Output;
 use proto::status::OutputKind;
-use proto::tree::ModificationTime;
-use rustix::fs::{Access, AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, utimensat};
+use rustix::fs::Access;
+use rustix::process::geteuid;
 
 use crate::appends::{Appends, continues};
 use crate::databases::FileChanges;
@@ -32,12 +36,13 @@ use crate::sqlite;
 
 const CHANGED: &str = "it was changed here meanwhile";
 const OUTSIDE: &str = "it lies outside this folder";
+const OTHER_MODE: &str = "given it another mode";
 
 /// What has become of a task's changes.
 pub(crate) struct Fetched {
     pub(crate) deleted: Vec<Vec<u8>>,
-    /// The files that another task has written with the same content.
-    pub(crate) repeated: Vec<Vec<u8>>,
+    /// The outputs that were written, but not plainly.
+    pub(crate) remarkable: Vec<(Vec<u8>, Arrival)>,
     /// Those of [`MirrorReport::with_worker_path`] that reach the user.
     pub(crate) with_worker_path: Vec<Vec<u8>>,
     /// The outputs that were not written, by their names.
@@ -45,10 +50,16 @@ pub(crate) struct Fetched {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Arrival {
+pub(crate) enum Arrival {
     Plain,
     /// Another task has written the same. Had both run here, they might have added to each other's file.
     Repeated,
+    /// It has replaced a file with other hard links, which the same task might have changed here.
+    Unlinked,
+    /// It is a link to an absolute path, and led nowhere on the worker.
+    MendedLink,
+    /// The task has given it another owner or group. Another machine must not choose those.
+    WithoutOwner,
 }
 
 /// A file that this run has written.
@@ -87,9 +98,13 @@ pub(crate) struct Download {
     written: HashMap<PathBuf, Written>,
     /// The folders that this run has made.
     made: BTreeSet<PathBuf>,
+    /// The modes that tasks have given to folders.
+    folder_modes: HashMap<PathBuf, (u16, Origin)>,
     /// The folders from which the partial downloads of killed runs were removed.
     cleaned: BTreeSet<PathBuf>,
     writers: Writers,
+    /// Tasks have it too.
+    umask: u32,
 }
 
 impl From<io::Error> for Obstacle {
@@ -107,16 +122,12 @@ impl From<ClientError> for Obstacle {
     }
 }
 
-impl Written {
-    fn conflict(&self, what: &str, output: &Output) -> Obstacle {
-        Obstacle::Refused(format!(
-            "another task has {what}, as {}",
-            self.origin.address_of(&output.name)
-        ))
-    }
-}
-
 impl Origin {
+    /// Returns the obstacle for a later task's version of an output of this one.
+    fn conflict(self, what: &str, name: &[u8]) -> Obstacle {
+        Obstacle::Refused(format!("another task has {what}, as {}", self.address_of(name)))
+    }
+
     /// Returns the source of an output for `remuda get`.
     pub(crate) fn address_of(self, name: &[u8]) -> String {
         node::text::quoted(&format!(
@@ -138,8 +149,10 @@ impl Download {
             appends: Appends::default(),
             trees: SentTrees::default(),
             made: BTreeSet::new(),
+            folder_modes: HashMap::new(),
             cleaned: BTreeSet::new(),
             writers: Writers::new(),
+            umask: umask(),
             written: HashMap::new(),
         }
     }
@@ -179,11 +192,11 @@ impl Download {
     pub(crate) fn fetch(
         &mut self,
         outputs: &[Output],
-        report: MirrorReport,
+        report: &MirrorReport,
         origin: Origin,
     ) -> Result<Fetched, ClientError> {
         let mut obstacles = Vec::new();
-        let mut repeated = Vec::new();
+        let mut remarkable = Vec::new();
         // The output of a stream has no name.
         let mut with_worker_path =
             Vec::from_iter(report.with_worker_path.get(&b"stdout"[..]).cloned());
@@ -198,15 +211,16 @@ impl Download {
             if changes.is_trace_of_reader(&path) {
                 continue;
             }
-            let time = report.times.get(name).copied();
             let checked = self.check_database(&path, &changes, origin);
-            match checked.and_then(|()| self.write(output, time, origin)) {
+            match checked.and_then(|()| self.write(output, report, origin)) {
                 Ok(_) if report.set_id_files.contains(name) => {
                     let why = "its setuid or setgid bit, which a task may not set here";
                     obstacles.push((name.clone(), Obstacle::Refused(why.into())));
                 }
                 Ok(arrival) => {
-                    repeated.extend((arrival == Arrival::Repeated).then(|| name.clone()));
+                    remarkable.extend(
+                        (arrival != Arrival::Plain).then(|| (self.name_here(name), arrival)),
+                    );
                     with_worker_path
                         .extend(report.with_worker_path.contains(name).then(|| name.clone()));
                 }
@@ -214,19 +228,14 @@ impl Download {
                 Err(obstacle) => obstacles.push((output.name.clone(), obstacle)),
             }
         }
-        // A folder may close itself, so it comes after all that it holds.
-        for (name, mode) in report.folder_modes.into_iter().rev() {
-            let finished =
-                self.finish_folder(&name, mode, report.times.get(&name).copied(), origin);
-            obstacles.extend(finished.err().map(|obstacle| (name, obstacle)));
+        obstacles.extend(self.finish_folders(report, origin));
+        // Only root could have given a file away here. For others, tar and `cp -p` do not even try.
+        let given_away = report.with_other_user.iter().filter(|_| geteuid().is_root());
+        for name in given_away.chain(&report.with_other_group) {
+            remarkable.push((self.name_here(name), Arrival::WithoutOwner));
         }
-        let from_here = |name: &Vec<u8>| {
-            node::files::relative(&self.path_in_tree(name), &self.folder)
-                .into_os_string()
-                .into_vec()
-        };
-        let deleted = report.deleted.iter().map(from_here).collect();
-        Ok(Fetched { deleted, repeated, with_worker_path, obstacles })
+        let deleted = report.deleted.iter().map(|name| self.name_here(name)).collect();
+        Ok(Fetched { deleted, remarkable, with_worker_path, obstacles })
     }
 
     fn check_database(
@@ -245,10 +254,11 @@ impl Download {
     fn write(
         &mut self,
         output: &Output,
-        time: Option<ModificationTime>,
+        report: &MirrorReport,
         origin: Origin,
     ) -> Result<Arrival, Obstacle> {
-        let new = match output.kind {
+        let time = report.times.get(&output.name).copied();
+        let mut new = match output.kind {
             OutputKind::Stdout | OutputKind::Stderr => return Ok(Arrival::Plain),
             OutputKind::Folder => Content::Other,
             OutputKind::File => Content::File(client::content_id(output)?),
@@ -263,12 +273,17 @@ impl Download {
         let seen = sent.as_ref().map(|sent| &sent.content);
         let keeps_content = seen == Some(&new);
         if keeps_content && (output.kind != OutputKind::File || keeps_mode && keeps_time) {
+            if output.kind == OutputKind::Link && !keeps_time {
+                _ = self.touch(&output.name, time, fs::Metadata::is_symlink);
+            }
             return Ok(Arrival::Plain);
         }
         if sent.is_none() && output.kind == OutputKind::File && !in_tree.starts_with(&self.folder) {
             return self.compare_outside(output);
         }
         let path = self.local_path(&in_tree)?;
+        let parent = path.parent().unwrap_or(path);
+        let _open = self.open_around(path, report, origin)?;
         if output.kind == OutputKind::Folder {
             return self.make_folders(path).map(|()| Arrival::Plain);
         }
@@ -277,26 +292,34 @@ impl Download {
             && other.origin.tree == origin.tree
             && other.new_mode.zip(new_mode).is_some_and(|(other, own)| other != own)
         {
-            return Err(other.conflict("given it another mode", output));
+            return Err(other.origin.conflict(OTHER_MODE, &output.name));
         }
-        let arrival = self.compare_with_other_writer(path, output, &new, seen)?;
-        let parent = path.parent().unwrap_or(path);
+        let mut arrival = Arrival::Plain;
+        if let Content::Link(target) = &mut new {
+            let local = self.local_target(parent, target, origin)?;
+            *target = local.path;
+            if local.was_broken {
+                arrival = Arrival::MendedLink;
+            }
+        }
+        if self.compare_with_other_writer(path, output, &new, seen)? == Arrival::Repeated {
+            arrival = Arrival::Repeated;
+        }
         self.make_folders(parent)?;
         if self.cleaned.insert(parent.to_owned()) {
             _ = client::remove_leftovers(&Path::new(".").join(parent));
         }
         let beside = Partial::folder(path)?;
         let mut arrived = beside.path.join("new");
+        // As after `touch` and `chmod`, it stays the same file. But the task may have replaced it with
+        // an equal one, as `sed -i` does, which must not reach its other names.
+        let stays = keeps_content && path.symlink_metadata().is_ok_and(|found| found.nlink() == 1);
         match &new {
-            Content::Link(target) if leads_out(parent, target) => {
-                return Err(Obstacle::Refused("it is a link that leads out of this folder".into()));
-            }
             Content::Link(target) => symlink(target, &arrived)?,
             _ if keeps_content && !path.exists() => {
                 return Err(Obstacle::Refused("it was deleted here meanwhile".into()));
             }
-            // As after `touch` and `chmod`, it stays the same file.
-            _ if keeps_content => arrived = path.to_owned(),
+            _ if stays => arrived = path.to_owned(),
             _ => self.client.get_output(output, &arrived, &mut |_| {})?,
         }
         let mut is_appended =
@@ -314,13 +337,16 @@ impl Download {
                 && other.content != new
                 && !is_longer
             {
-                return Err(other.conflict("written it differently", output));
+                return Err(other.origin.conflict("written it differently", &output.name));
             }
-            if !keeps_content && found.is_file() {
+            if !stays && found.is_file() {
                 if self.writers.hold(&self.path_here(&output.name)) {
                     return Err(Obstacle::Refused("a program here has it open for writing".into()));
                 }
                 copy_attributes(path, &arrived);
+                if found.nlink() > 1 {
+                    arrival = Arrival::Unlinked;
+                }
             }
             // As far as this user may: anybody can keep a group of their own, and only root the owner.
             _ = lchown(&arrived, None, Some(found.gid()));
@@ -333,7 +359,7 @@ impl Download {
             fs::set_permissions(&arrived, mode)?;
         }
         set_time(&arrived, time)?;
-        if !keeps_content && !replace(&arrived, path, found.as_ref())? {
+        if !stays && !replace(&arrived, path, found.as_ref())? {
             return Err(Obstacle::Refused(CHANGED.into()));
         }
         self.written
@@ -376,34 +402,12 @@ impl Download {
         } else {
             return Ok(Arrival::Plain);
         };
-        Err(other.conflict(what, output))
+        Err(other.origin.conflict(what, &output.name))
     }
 
-    fn finish_folder(
-        &mut self,
-        name: &[u8],
-        mode: u16,
-        time: Option<ModificationTime>,
-        origin: Origin,
-    ) -> Result<(), Obstacle> {
-        let in_tree = self.path_in_tree(name);
-        let has_changed = match self.trees.find(&self.client, origin.tree, &in_tree)? {
-            Some(sent) => mode != sent.mode && mode != sent.mode | ADDED_FOLDER_MODE,
-            None => self.local_path(&in_tree).is_ok_and(|path| self.made.contains(path)),
-        };
-        if has_changed {
-            let path = self.local_path(&in_tree)?;
-            self.make_folders(path)?;
-            let path = Path::new(".").join(path);
-            set_time(&path, time)?;
-            // The task has not seen these bits, so it can only have added to them.
-            let special_bits = path.metadata()?.permissions().mode() & !0o777;
-            fs::set_permissions(
-                path,
-                Permissions::from_mode(special_bits | u32::from(mode) & 0o3777),
-            )?;
-        }
-        Ok(())
+    /// Returns the way from the current folder to an output.
+    fn name_here(&self, name: &[u8]) -> Vec<u8> {
+        node::files::relative(&self.path_in_tree(name), &self.folder).into_os_string().into_vec()
     }
 
     fn path_here(&self, name: &[u8]) -> PathBuf {
@@ -426,20 +430,6 @@ impl Download {
             Some(hidden) if !self.named_hidden.contains(hidden) => Err(Obstacle::Hidden),
             _ => Ok(path),
         }
-    }
-
-    fn make_folders(&mut self, path: &Path) -> Result<(), Obstacle> {
-        let mut folder = PathBuf::new();
-        for part in path {
-            folder.push(part);
-            match fs::create_dir(&folder) {
-                Ok(()) => _ = self.made.insert(folder.clone()),
-                Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error.into()),
-                _ if folder.symlink_metadata()?.is_dir() => {}
-                _ => return Err(Obstacle::Refused(format!("{folder:?} is a link or a file here"))),
-            }
-        }
-        Ok(())
     }
 }
 
@@ -507,27 +497,4 @@ fn content_of(path: &Path, found: &fs::Metadata) -> Result<Content, Obstacle> {
         kind if kind.is_symlink() => Content::Link(fs::read_link(path)?),
         _ => Content::Other,
     })
-}
-
-/// Gives a file a time, or else the present one.
-fn set_time(path: &Path, time: Option<ModificationTime>) -> io::Result<()> {
-    let last_modification = match time {
-        Some(time) => Timespec { tv_sec: time.seconds, tv_nsec: time.nanoseconds.into() },
-        None => Timespec { tv_sec: 0, tv_nsec: UTIME_NOW },
-    };
-    let last_access = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
-    Ok(utimensat(
-        CWD,
-        path,
-        &Timestamps { last_access, last_modification },
-        AtFlags::SYMLINK_NOFOLLOW,
-    )?)
-}
-
-/// A later run would send the target of such a link. After another link, `..` may lead anywhere.
-fn leads_out(folder: &Path, target: &Path) -> bool {
-    let ups = target.iter().take_while(|part| *part == "..").count();
-    target.is_absolute()
-        || ups > folder.iter().count()
-        || target.iter().skip(ups).any(|part| part == "..")
 }

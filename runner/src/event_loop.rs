@@ -160,6 +160,9 @@ impl<'a> EventLoop<'a> {
                 "the submitted tasks go on in the cluster; --resume fetches their results",
             );
         }
+        if self.site.is_local() || self.jobs.is_empty() {
+            self.journal.remove_writer();
+        }
         ended = ended.and(self.journal.end()).and(journals.remove_needless_copies());
         let hint = self.site.hint_for_failures();
         drop(self.site);

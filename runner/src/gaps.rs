@@ -21,6 +21,8 @@ const NAMED: usize = 10;
 pub(crate) struct Gaps {
     pub(crate) looked_for: Vec<PathBuf>,
     pub(crate) listed: Vec<PathBuf>,
+    /// True if it may have looked for more, which its worker cannot tell.
+    pub(crate) is_incomplete: bool,
 }
 
 /// What the tasks of a run have missed, from the current folder. A set stops growing when it is too long for a hint.
@@ -39,6 +41,7 @@ impl Gaps {
         Gaps {
             looked_for: report.looked_for.iter().map(absolute).collect(),
             listed: report.listed.iter().map(absolute).collect(),
+            is_incomplete: report.has_unseen_lookups,
         }
     }
 
@@ -85,7 +88,7 @@ impl AllGaps {
             None => format!(" {flag} PATTERN"),
         };
         let sending = match self.has_unsendable {
-            true => "keys and unreadable files are never sent; --secret gives tasks a key".into(),
+            true => "keys, pipes, sockets and unreadable files are never sent; --secret gives tasks a key".into(),
             false => {
                 format!("to send that, add `--resume{}` before the command", with("--include"))
             }

@@ -78,6 +78,10 @@ impl Sources {
         Ok(sources)
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.all.len()
+    }
+
     pub(crate) fn has_only_columns(&self) -> bool {
         self.value_count == 0
     }

@@ -3,6 +3,8 @@
 //! Each run appends to a file of its own, which holds only digests and the UUIDs of jobs. A run without
 //! `--resume` makes its items undone. If it has not come to the end of its items, that holds for all.
 
+pub(crate) mod writers;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -18,6 +20,8 @@ use proto::time::{Duration, Instant};
 use terminal::failure::{Context, Failure};
 
 use crate::held::{Copies, HeldStreams};
+
+const MARK_EXTENSION: &str = "writer";
 
 const KEPT: Duration = Duration::from_secs(30 * 24 * 3_600);
 const CLEANING_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
@@ -140,7 +144,7 @@ impl Journals {
 
     pub(crate) fn read(&self) -> Result<History, Failure> {
         let mut history = History::default();
-        for path in entries_of(&self.0).into_iter().filter(|path| !is_copy(path)) {
+        for path in entries_of(&self.0).into_iter().filter(|path| is_journal(path)) {
             history.add(&path).context(|| format!("read {}", path.display()))?;
         }
         Ok(history)
@@ -270,6 +274,10 @@ impl History {
     /// Returns true if an item is done, and counts that against one of its repetitions.
     pub(crate) fn take(&mut self, key: Key) -> bool {
         self.done.get_mut(&key).filter(|count| **count > 0).map(|count| *count -= 1).is_some()
+    }
+
+    pub(crate) fn has_any_open(&self, jobs: &BTreeSet<JobId>) -> bool {
+        jobs.iter().any(|job| self.open_jobs.contains_key(job))
     }
 
     pub(crate) fn holds_any(&self) -> bool {
@@ -415,8 +423,17 @@ fn is_alive(journal: &Path) -> bool {
     File::open(journal).is_ok_and(|file| file.try_lock_shared().is_err())
 }
 
+fn is_journal(path: &Path) -> bool {
+    path.extension().is_none()
+}
+
 fn is_copy(path: &Path) -> bool {
-    path.extension().is_some()
+    !is_journal(path) && !is_mark(path)
+}
+
+/// Returns true for the mark of a writer.
+fn is_mark(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == MARK_EXTENSION)
 }
 
 fn writing() -> String {

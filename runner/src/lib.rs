@@ -23,6 +23,7 @@ mod lines;
 mod mentions;
 mod named;
 mod other_flags;
+mod overlap;
 mod partial_folders;
 mod paths;
 mod patterns;

@@ -9,6 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::named::{Named, Source};
+use crate::paths::typed_path_of;
 use crate::patterns::{ANY_DEPTH, matches_of};
 use crate::python_scripts;
 use crate::selection::Selection;
@@ -86,10 +87,12 @@ impl Search<'_> {
     /// Returns those that any script may list: above the current folder, and around the included paths.
     fn folders_of_run(&mut self) -> BTreeSet<PathBuf> {
         let Selection { folder: current, included, .. } = self.selection;
+        let typed = typed_path_of(current).unwrap_or_default();
+        let above_typed = typed.ancestors().skip(1).flat_map(Path::canonicalize);
+        let above = current.ancestors().skip(1).map(Path::to_owned).chain(above_typed);
         // The listings of the root show the walks of other programs.
-        let above = current.ancestors().skip(1).filter(|above| *above != "/");
-        let above = above.filter(|above| self.is_partial(above));
-        let mut folders = BTreeSet::from_iter(above.map(Path::to_owned));
+        let above = above.filter(|above| above != "/" && self.is_partial(above));
+        let mut folders = BTreeSet::from_iter(above);
         for Named { path, .. } in included {
             for path in matches_of(current, path).into_iter().chain([path.clone()]) {
                 folders.extend(self.around(&Named { path, source: Source::Word }));

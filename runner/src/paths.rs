@@ -13,6 +13,14 @@ pub(crate) fn relative(path: &Path, folder: &Path) -> PathBuf {
     if way.starts_with("..") { way } else { Path::new(".").join(way) }
 }
 
+/// Returns the path by which the user's shell knows the current folder, if that has links.
+/// `cd ..` and `basename $PWD` start from it.
+pub(crate) fn typed_path_of(folder: &Path) -> Option<PathBuf> {
+    let typed = PathBuf::from(std::env::var_os("PWD")?);
+    let is_other_path = typed.is_absolute() && typed != folder;
+    (is_other_path && typed.canonicalize().is_ok_and(|real| real == folder)).then_some(typed)
+}
+
 /// Returns a path without its `.` and `..`, as if it had no links.
 pub(crate) fn without_dots(path: &Path) -> PathBuf {
     let mut plain = PathBuf::new();

@@ -79,6 +79,15 @@ impl Item {
         self.typed.as_deref().filter(|_| follows_name).unwrap_or(self)
     }
 
+    /// Returns an item for each value of `{}`.
+    pub(crate) fn split(&self) -> impl Iterator<Item = Item> {
+        let typed = self.placed(true).plain();
+        self.plain().iter().zip(typed).map(|(value, typed)| Item {
+            typed: Some(Box::new(Item::of(typed.clone()))),
+            ..Item::of(value.clone())
+        })
+    }
+
     /// Returns the values of `{}`.
     pub(crate) fn plain(&self) -> &[Vec<u8>] {
         if self.values.is_empty() { &self.named } else { &self.values }
@@ -124,7 +133,7 @@ impl Placeholder {
         )
     }
 
-    /// Returns the values for one of a task's `items`.
+    /// Returns the values for one of a task's `items`. A number beyond the last value gives none.
     pub(crate) fn values<'a>(
         self,
         item: &'a Item,
@@ -142,7 +151,7 @@ impl Placeholder {
             Field::Named(position) => item.named.get(position),
             Field::Numbered(number) => nth(items.flat_map(Item::plain), number),
         };
-        vec![value.map_or(&[], |value| self.part.of(value))]
+        Vec::from_iter(value.map(|value| self.part.of(value)))
     }
 }
 

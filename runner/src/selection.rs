@@ -11,7 +11,7 @@ use std::path::{Component, Path, PathBuf};
 use terminal::failure::{Context, Failure};
 
 use crate::named::{Named, Source};
-use crate::paths::{is_hidden, is_of_kernel, is_of_worker, relative};
+use crate::paths::{is_hidden, is_of_kernel, is_of_worker, relative, typed_path_of};
 use crate::patterns::matches_of;
 use crate::sqlite;
 
@@ -80,6 +80,9 @@ impl Selection {
                 folder.display()
             )));
         }
+        if let Some(typed) = typed_path_of(folder) {
+            selection.follow(Path::new("/"), &typed, LINKS)?;
+        }
         selection.walk(folder)?;
         Ok(selection)
     }
@@ -114,19 +117,23 @@ impl Selection {
     pub(crate) fn add(&mut self, named: &Named) -> Result<(), Failure> {
         let folder = self.folder.clone();
         let is_word = named.source == Source::Word;
-        let Some(real) = self.follow(&folder, &named.path, LINKS)? else {
+        let real = self.follow(&folder, &named.path, LINKS)?;
+        // A venv works only as a whole. Its Python is most often a link to that of the worker.
+        let program = folder.join(&named.path);
+        let venv =
+            program.ancestors().take_while(|above| *above != folder).find(|above| is_venv(above));
+        if let Some(venv) = venv.and_then(|venv| venv.canonicalize().ok())
+            && self.entries.contains_key(&venv)
+            && program.symlink_metadata().is_ok()
+        {
+            self.walk(&venv)?;
+        }
+        let Some(real) = real else {
             let matches = if is_word { matches_of(&folder, &named.path) } else { Vec::new() };
             return matches
                 .into_iter()
                 .try_for_each(|path| self.add(&Named { path, source: Source::Word }));
         };
-        // A venv works only as a whole.
-        let program = folder.join(&named.path);
-        let venv =
-            program.ancestors().take_while(|above| *above != folder).find(|above| is_venv(above));
-        if let Some(venv) = venv.and_then(|venv| venv.canonicalize().ok()) {
-            self.walk(&venv)?;
-        }
         if is_word && folder.starts_with(&real) {
             let lacks_rest = !self.walked.contains(&real) && !self.is_included(&real);
             self.left_out.extend(
@@ -179,7 +186,7 @@ impl Selection {
     /// Returns true if an entry is not selected, but would be with its folder.
     pub(crate) fn would_add(&self, path: &Path) -> bool {
         let is_sendable = |found: Metadata| {
-            (found.is_file() || found.is_dir() || found.is_symlink())
+            !is_special(&found)
                 && !needs_naming(path, found.is_dir())
                 && !is_own_stream(&found)
                 && reason_to_keep(path, &found).is_none()
@@ -191,8 +198,11 @@ impl Selection {
     pub(crate) fn missing_target(&self, path: &Path) -> Option<String> {
         self.entries.get(path).filter(|entry| entry.is_symlink())?;
         let target = path.canonicalize().ok().filter(|target| !is_of_worker(target))?;
-        let is_sent = self.entries.contains_key(&target)
-            && (!target.is_dir() || target.ancestors().any(|above| self.walked.contains(above)));
+        // Such a link is only a way to the current folder.
+        let is_way_here = !path.starts_with(&self.folder) && self.folder.starts_with(&target);
+        let is_whole = || target.ancestors().any(|above| self.walked.contains(above));
+        let is_sent =
+            self.entries.contains_key(&target) && (!target.is_dir() || is_way_here || is_whole());
         (!is_sent)
             .then(|| format!("the target of {:?} (needs --include)", relative(path, &self.folder)))
     }
@@ -287,7 +297,9 @@ impl Selection {
         if self.entries.get(path).is_some_and(|old| version(old) == version(&found)) {
             return Ok(true);
         }
-        if !(found.is_file() || found.is_dir() || found.is_symlink()) {
+        if is_special(&found) {
+            // Sockets lie in many folders, so only a task that looks for one makes it a matter.
+            self.kept.insert(path.to_owned());
             return Ok(false);
         }
         if let Some(reason) = reason_to_keep(path, &found) {
@@ -355,7 +367,13 @@ pub(crate) fn is_venv(folder: &Path) -> bool {
 
 /// Returns true for an entry that is not sent even if it is named.
 pub(crate) fn must_stay(path: &Path) -> bool {
-    path.symlink_metadata().is_ok_and(|found| reason_to_keep(path, &found).is_some())
+    path.symlink_metadata()
+        .is_ok_and(|found| is_special(&found) || reason_to_keep(path, &found).is_some())
+}
+
+/// Returns true for a named pipe, a socket or a device.
+fn is_special(found: &Metadata) -> bool {
+    !(found.is_file() || found.is_dir() || found.is_symlink())
 }
 
 fn reason_to_keep(path: &Path, found: &Metadata) -> Option<&'static str> {

@@ -27,8 +27,9 @@ use crate::download::Download;
 use crate::flags::Run;
 use crate::gaps::Gaps;
 use crate::interruption::UploadWatch;
+use crate::journal::writers::Writer;
 use crate::named::{Named, Source, named_in};
-use crate::paths::{is_hidden, relative};
+use crate::paths::{is_hidden, relative, typed_path_of};
 use crate::patterns::matches_of;
 use crate::selection::Selection;
 use crate::tasks::{Naming, Task};
@@ -187,12 +188,9 @@ impl<'a> Site<'a> {
         let mut variables = variables_of(flags)?;
         if has_mirror(flags) {
             program::refuse_absolute_search(flags, folder, &variables)?;
-        } else if variables.iter().all(|(name, _)| name != "PWD") {
-            // A shell knows its folder by the path with links, from which `cd ..` starts.
-            let typed = std::env::var_os("PWD").filter(|typed| Path::new(typed) != folder);
-            let is_here =
-                |typed: &OsString| Path::new(typed).canonicalize().is_ok_and(|it| it == folder);
-            variables.extend(typed.filter(is_here).map(|typed| ("PWD".to_owned(), typed)));
+        }
+        if variables.iter().all(|(name, _)| name != "PWD") {
+            variables.extend(typed_path_of(folder).map(|typed| ("PWD".to_owned(), typed.into())));
         }
         let cluster = connect::cluster(&ClusterArgs { cluster: Some(name.to_owned()) })?;
         // This also shows within the usual time that the cluster answers.
@@ -254,6 +252,15 @@ impl<'a> Site<'a> {
             of_functions: named.collect(),
             of_all_items: upload.read_items.clone(),
         })
+    }
+
+    /// Returns what executes the tasks, if they write into the folder themselves.
+    pub(crate) fn writer(&self) -> Option<Writer> {
+        match &self.kind {
+            Kind::Local { worker, .. } => Some(Writer::OwnWorker(worker.name.clone())),
+            Kind::InPlace => cluster_name(self.flags.cluster.clone()).map(Writer::Cluster),
+            Kind::Mirrored { .. } => None,
+        }
     }
 
     pub(crate) fn is_local(&self) -> bool {
@@ -320,6 +327,7 @@ impl<'a> Site<'a> {
                 && !download.is_rebuilt(path, outputs)
         });
         gaps.listed.retain(|path| matters(path, selection.is_included(path)));
+        gaps.is_incomplete &= !allowed_gaps.has_all;
         gaps
     }
 

@@ -11,7 +11,7 @@ use crate::placeholder::Field;
 use crate::site::{Site, has_mirror};
 use crate::tasks::{Naming, Tasks};
 use crate::template::{Surroundings, Template, line_of};
-use crate::{flow, functions, printer, program, scripts};
+use crate::{flow, functions, overlap, printer, program, scripts};
 
 /// Runs `remuda run`.
 pub fn run(flags: &Run) -> Result<(), Failure> {
@@ -38,6 +38,11 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
         sources.add_stdin_to_columns()?;
         template = template_of(flags, &typed, &sources, grouping, changes_folder)?;
     }
+    if !matches!(grouping, Grouping::Count(0 | 1)) && !flags.param.is_empty() && sources.count() > 1
+    {
+        return Err(Failure::usage("-n and -X would give one task several values of a --param")
+            .hint("leave them out, or make a run for each value"));
+    }
     let has_pipe = sources.has_pipe;
     let mut tasks = Tasks::new(sources.combine()?, template, grouping);
     let journals = Journals::of(&folder, &typed);
@@ -49,12 +54,15 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
         tasks.naming = has_mirror.then(|| Naming { folder, ..Naming::default() });
         return print_commands(tasks);
     }
+    overlap::await_earlier_tasks(&journals, flags)?;
     let site = Site::open(flags, &folder)?;
     tasks.slot_count = site.slot_count;
     tasks.has_array = flags.array.is_some();
     tasks.sends_functions = functions::has_any() && !site.is_local();
     tasks.naming = site.naming();
-    EventLoop::new(flags, site, journals.begin(flags.resume)?)?.run(tasks, has_pipe, &journals)
+    let journal = journals.begin(flags.resume)?;
+    site.writer().iter().try_for_each(|writer| journal.add_writer(writer))?;
+    EventLoop::new(flags, site, journal)?.run(tasks, has_pipe, &journals)
 }
 
 fn template_of(

@@ -17,6 +17,8 @@ pub(crate) struct Tally {
     pub(crate) task_count: u64,
     pub(crate) done_count: u64,
     pub(crate) cancelled_count: u64,
+    /// The done tasks whose workers cannot tell whether they have missed a file.
+    pub(crate) unchecked_count: u64,
     pub(crate) failures: Cases,
     /// The files that stay in the cluster against the user's wish, and because they are hidden.
     pub(crate) unwritten: Cases,
@@ -25,6 +27,12 @@ pub(crate) struct Tally {
     pub(crate) deletions: Cases,
     /// The files that a further task has written with the same content.
     pub(crate) repeated: Cases,
+    /// The replaced files that had other hard links.
+    pub(crate) unlinked: Cases,
+    /// The links to absolute paths that led nowhere on their workers.
+    pub(crate) mended_links: Cases,
+    /// The files and folders that lack the owner or group which a task has given them.
+    pub(crate) without_owner: Cases,
     /// The files and streams that name the mirror on a worker.
     pub(crate) worker_paths: Cases,
     /// Those that have an absolute item as the relative path which their task got.
@@ -91,6 +99,29 @@ impl Tally {
             }),
         );
         output::notes(
+            Code::HardLinks,
+            self.unlinked
+                .names()
+                .map(|names| format!("other hard links to {names} keep the old version")),
+        );
+        output::notes(
+            Code::ChangedOwners,
+            self.without_owner.names().map(|names| {
+                format!("tasks gave {names} another owner or group, which does not come back")
+            }),
+        );
+        output::notes(
+            Code::MissedFiles,
+            (self.unchecked_count > 0).then(|| {
+                format!(
+                    "{} of the tasks may have missed files that were not sent, such as hidden ones: their worker \
+                     can tell only from Linux 5.12 on, and not on tmpfs; --include sends such files, and \
+                     --allow-missing '*' says that none is needed",
+                    self.unchecked_count
+                )
+            }),
+        );
+        output::notes(
             Code::WorkerPaths,
             self.worker_paths.names().map(|names| {
                 format!(
@@ -105,6 +136,15 @@ impl Tally {
                 format!(
                     "an absolute item stands in {names} as a path from this folder, because workers \
                      lack your folders; relative items stay as they are"
+                )
+            }),
+        );
+        output::notes(
+            Code::WorkerPaths,
+            self.mended_links.names().map(|names| {
+                format!(
+                    "tasks could not follow the links {names} that they had made, because workers \
+                     lack your absolute paths; here they work"
                 )
             }),
         );

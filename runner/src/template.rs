@@ -24,6 +24,7 @@ const START_MARK: u8 = 0;
 pub(crate) struct Template {
     words: Vec<Word>,
     form: Form,
+    has_groups: bool,
     changes_folder: bool,
 }
 
@@ -85,10 +86,10 @@ pub(crate) struct Filled {
 }
 
 struct Filling<'a> {
+    template: &'a Template,
     items: &'a [Item],
     task_number: String,
     warning: Option<String>,
-    changes_folder: bool,
     /// True if the command so far uses [`START_VARIABLE`].
     needs_start: bool,
 }
@@ -127,7 +128,8 @@ impl Template {
     }
 
     fn as_typed(typed: &[Vec<u8>], around: &Surroundings<'_>) -> Result<Template, Failure> {
-        let of = |words, form| Template { words, form, changes_folder: around.changes_folder };
+        let Surroundings { has_groups, changes_folder, .. } = *around;
+        let of = |words, form| Template { words, form, has_groups, changes_folder };
         match typed {
             [] => return Ok(of(vec![Word::argument(b"{}", None, around)?], Form::Text)),
             [text] => return Ok(of(vec![Word::code(text, around)?], Form::Text)),
@@ -135,7 +137,7 @@ impl Template {
         }
         let mut words = Vec::new();
         for (position, text) in typed.iter().enumerate() {
-            words.push(match shell::reader_after(&typed[..position]) {
+            words.push(match shell::reader_of(text, &typed[..position]) {
                 Some(Reader::Other(name)) => Word::argument(text, Some(&name), around)?,
                 // With `sh -c {}`, the user says that the items are code.
                 Some(Reader::Shell)
@@ -170,10 +172,10 @@ impl Template {
     /// Returns a task's command. All that are no text have the same program, and as many arguments.
     pub(crate) fn fill(&self, items: &[Item], task_number: u64) -> Result<Filled, String> {
         let mut filling = Filling {
+            template: self,
             items,
             task_number: task_number.to_string(),
             warning: None,
-            changes_folder: self.changes_folder,
             needs_start: false,
         };
         let mut words = Vec::new();
@@ -194,7 +196,7 @@ impl Template {
             Form::Text => words.join(&b' '),
         };
         if needs_start {
-            text.splice(..0, format!("export {START_VARIABLE}=\"$PWD\"; ").into_bytes());
+            text.splice(..0, format!("export {START_VARIABLE}=\"$(pwd -P)\"; ").into_bytes());
         }
         Ok(Filled { words: for_bash(text), is_text: true, warning })
     }
@@ -228,6 +230,8 @@ impl Word {
                 slot.place.interpreter = Some("the shell after the pipe".to_owned());
             } else if shell::feeds_shell(&text[..slot.range.start]) {
                 slot.place.interpreter = Some("the shell that reads this text".to_owned());
+            } else if shell::evaluates_variable(&text[slot.range.end..]) {
+                slot.place.interpreter.get_or_insert_with(|| "the later eval or shell".to_owned());
             }
         }
         let mut chunks = Vec::new();
@@ -282,15 +286,25 @@ impl Filled {
 
 impl Filling<'_> {
     fn repeat(&mut self, chunk: &Chunk) -> Result<Vec<Vec<u8>>, String> {
-        if !chunk.slots().any(|slot| slot.placeholder.is_per_item()) {
+        let placeholders =
+            || chunk.slots().map(|slot| slot.placeholder).filter(|it| it.is_per_item());
+        if placeholders().next().is_none() {
             return self.fill(chunk, &Item::default());
         }
-        Ok(self
-            .items
-            .iter()
-            .map(|item| self.fill(chunk, item))
-            .collect::<Result<Vec<_>, _>>()?
-            .concat())
+        // As in parallel, `-X x{}y` gives a word for each value of each source.
+        let is_per_value =
+            self.template.has_groups && placeholders().all(|it| it.field == Field::All);
+        let mut texts = Vec::new();
+        for item in self.items {
+            if is_per_value {
+                for value in item.split() {
+                    texts.extend(self.fill(chunk, &value)?);
+                }
+            } else {
+                texts.extend(self.fill(chunk, item)?);
+            }
+        }
+        Ok(texts)
     }
 
     /// Returns one text, unless the chunk is an argument that only stands for several values.
@@ -345,7 +359,7 @@ impl Filling<'_> {
     /// Returns for each value the variable that must precede it. An item that was absolute leads to its file
     /// from any folder.
     fn starts_of(&self, slot: &Slot, item: &Item, values: &[&[u8]]) -> Vec<Option<&'static str>> {
-        if !self.changes_folder {
+        if !self.template.changes_folder {
             return vec![None; values.len()];
         }
         let typed = slot.placeholder.values(item, self.items, &self.task_number, true);

@@ -13,7 +13,7 @@ use node::text::first_few;
 use parking_lot::Mutex;
 use proto::ids::FileId;
 use proto::mirror::UNSENT_LIST;
-use proto::tree::{Entry, Folder, ModificationTime, Node};
+use proto::tree::{Entry, Folder, Node};
 use terminal::connect::OrFail;
 use terminal::failure::{Context, Failure};
 use terminal::output;
@@ -190,14 +190,17 @@ impl Upload {
                     // The target's own path may have links.
                     let mut spellings = [target.clone()].into_iter().chain(target.canonicalize());
                     let sent = spellings.find(|it| self.selection.entries.contains_key(it));
-                    target = sent.map_or(target, |sent| relative(&sent, parent));
+                    // By way of the root, a copy of the link in another folder leads to no other file.
+                    let through_root = |sent: PathBuf| {
+                        relative(Path::new("/"), parent).join(relative(&sent, Path::new("/")))
+                    };
+                    target = sent.map_or(target, |sent| through_root(sent).components().collect());
                 }
                 Node::Link { target: target.into_os_string().into_vec() }
             };
             // Programs such as make compare the times of files. Those of folders such as /tmp would make each tree a new one.
-            let modified = (!found.is_dir() || path.starts_with(&self.selection.folder)).then_some(
-                ModificationTime { seconds: found.mtime(), nanoseconds: found.mtime_nsec() as u32 },
-            );
+            let modified = (!found.is_dir() || path.starts_with(&self.selection.folder))
+                .then(|| node::files::time_of(found));
             let name = path.file_name().unwrap_or_default().as_bytes().to_vec();
             listings.entry(parent).or_default().push(Entry {
                 name,

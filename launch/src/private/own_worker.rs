@@ -16,8 +16,8 @@ use terminal::failure::{Context, Failure};
 use terminal::output;
 use worker::FolderLifetime;
 
-use super::servers::Servers;
-use crate::{child, serve};
+use super::servers::{Servers, add_user};
+use crate::{child, dev, serve};
 
 /// The first argument that makes this program such a worker. Its configuration is its standard input.
 pub const WORKER_ENTRY: &str = "--private-worker";
@@ -29,10 +29,11 @@ const SLOT_FILES: u64 = 16;
 /// Dropping this value stops the worker.
 #[derive(Debug)]
 pub struct OwnWorker {
+    pub name: String,
     process: Child,
     stderr: File,
-    /// Its name, until the masters list that.
-    awaited_name: Option<String>,
+    /// True once the masters have listed it.
+    is_listed: bool,
 }
 
 impl OwnWorker {
@@ -103,9 +104,10 @@ impl OwnWorker {
                 .stderr(stderr.try_clone()?);
             // Ctrl-C must reach only the run, which then stops the worker.
             Ok(OwnWorker {
+                name: name.to_owned(),
                 process: command.process_group(0).spawn()?,
                 stderr,
-                awaited_name: Some(name.to_owned()),
+                is_listed: false,
             })
         };
         spawn().context(|| "start a worker".into())
@@ -119,12 +121,17 @@ impl OwnWorker {
                 format!("the worker of this run has ended ({status}) {said}").trim_end(),
             ));
         }
-        self.awaited_name.take_if(|name| {
-            client
-                .roster()
-                .is_ok_and(|roster| roster.nodes.iter().any(|node| roster.name(node.node) == *name))
-        });
-        Ok(self.awaited_name.is_none())
+        self.is_listed = self.is_listed
+            || client.roster().is_ok_and(|roster| {
+                roster.nodes.iter().any(|node| roster.name(node.node) == self.name)
+            });
+        Ok(self.is_listed)
+    }
+
+    /// Returns true while the worker of a run lives. Its data folder has a lock like that of the servers.
+    #[must_use]
+    pub fn is_alive(name: &str) -> bool {
+        dev::lock::is_held(&private_folder::of_cluster().join(name))
     }
 
     /// Stops the running tasks, and waits until the worker has reported the finished ones.
@@ -152,6 +159,8 @@ pub fn worker_main() -> Result<(), Failure> {
     // The run has fitted the slots to the hard limit.
     _ = node::descriptors::raise();
     let data = config.node.data.clone();
+    // The tasks of a killed run still have their grace. Idle servers would remove this folder under them.
+    let _users = add_user(data.parent().unwrap_or(&data)).context(|| "use the servers".into())?;
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     worker::run_as(config, FolderLifetime::Once, &stop).context(|| "run a worker".into())?;
     worker::remove_data(&data).context(|| format!("remove {}", data.display()))

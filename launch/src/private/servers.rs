@@ -74,9 +74,7 @@ impl Servers {
         let around = folder.with_file_name("");
         let lock = || -> io::Result<[File; 2]> {
             DirBuilder::new().recursive(true).mode(0o700).create(&around)?;
-            let users = open(&around.join(USERS))?;
-            users.lock_shared()?;
-            touch(&users)?;
+            let users = add_user(&folder)?;
             let starter = open(&around.join(STARTER))?;
             starter.lock()?;
             Ok([users, starter])
@@ -92,6 +90,14 @@ impl Servers {
         let found = lookup.find().context(|| "find the private cluster".into())?;
         Ok(Servers { addresses: found.addresses, folder, is_for_flows, _users: users })
     }
+}
+
+/// Keeps the servers of a folder from ending while the returned file is open.
+pub(super) fn add_user(folder: &Path) -> io::Result<File> {
+    let users = open(&folder.with_file_name(USERS))?;
+    users.lock_shared()?;
+    touch(&users)?;
+    Ok(users)
 }
 
 /// Servers keep the paths of their start, which a renamed project no longer has.

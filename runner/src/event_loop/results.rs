@@ -15,7 +15,7 @@ use terminal::failure::Failure;
 
 use super::holding::LAST_SPARE_BYTES;
 use super::{Entry, EventLoop, OpenJob, State};
-use crate::download::{Fetched, Obstacle, Origin, report_in};
+use crate::download::{self, Fetched, Obstacle, Origin, report_in};
 use crate::printer::{STREAMS, shown};
 use crate::site::Kind;
 
@@ -81,13 +81,14 @@ impl EventLoop<'_> {
                 let OpenJob { tree, is_adopted, .. } = *open;
                 self.tally.task_count += u64::from(is_adopted);
                 self.tally.done_count += 1;
+                self.tally.unchecked_count += u64::from(gaps.is_incomplete);
                 let Some(tree) = tree else { return Ok(true) };
                 let origin = Origin { job: entry.job, task: entry.task, tree };
                 if entry.label.split(|byte| *byte == b' ').any(|word| word.starts_with(b"/")) {
                     let names = report.with_way_to_root.iter();
                     names.for_each(|name| self.tally.respelled.add(format!("{:?}", shown(name))));
                 }
-                let has_all = self.fetch(outputs, report, origin)?;
+                let has_all = self.fetch(outputs, &report, origin)?;
                 if is_adopted && !has_all {
                     self.unfetched.extend(&self.entries[&position].keys);
                 }
@@ -130,13 +131,22 @@ impl EventLoop<'_> {
     fn fetch(
         &mut self,
         outputs: &[Output],
-        report: MirrorReport,
+        report: &MirrorReport,
         origin: Origin,
     ) -> Result<bool, Failure> {
         let Kind::Mirrored { download, .. } = &mut self.site.kind else { return Ok(false) };
-        let Fetched { deleted, repeated, with_worker_path, obstacles } =
+        let Fetched { deleted, remarkable, with_worker_path, obstacles } =
             download.fetch(outputs, report, origin).or_fail()?;
-        repeated.iter().for_each(|name| self.tally.repeated.add(format!("{:?}", shown(name))));
+        for (name, arrival) in remarkable {
+            let cases = match arrival {
+                download::Arrival::Plain => continue,
+                download::Arrival::Repeated => &mut self.tally.repeated,
+                download::Arrival::Unlinked => &mut self.tally.unlinked,
+                download::Arrival::MendedLink => &mut self.tally.mended_links,
+                download::Arrival::WithoutOwner => &mut self.tally.without_owner,
+            };
+            cases.add(format!("{:?}", shown(&name)));
+        }
         with_worker_path
             .iter()
             .for_each(|name| self.tally.worker_paths.add(format!("{:?}", shown(name))));

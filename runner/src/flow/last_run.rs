@@ -131,7 +131,11 @@ impl LastRun {
         if !status.state.is_final() && self.is_stopped() {
             output::note(Code::Stuck, &self.stopped_text());
         }
-        if as_json { json::print(&status) } else { output::print(&report::status(&status)) }
+        if as_json {
+            return json::print(&status);
+        }
+        output::all_notes(&self.run.notices());
+        output::print(&report::status(&status))
     }
 
     /// Returns true if the flow is one on this machine, and no process runs its tasks.
@@ -188,6 +192,7 @@ impl LastRun {
     }
 
     fn judge(&self, status: &FlowStatus) -> Result<(), Failure> {
+        output::all_notes(&self.run.notices());
         output::notes(Code::Skipped, report::skipped(status));
         let file = &self.file;
         match status.state {

@@ -151,3 +151,56 @@ fn a_command_in_a_subscript_does_not_reach_arithmetic() {
         assert!(filled(&[text], &[b"a[$(b)]"]).is_err(), "{text}");
     }
 }
+
+#[test]
+fn groups_of_several_values_are_filled_as_by_parallel() {
+    let item = |values: &[&str]| Item {
+        values: values.iter().map(|value| value.as_bytes().to_vec()).collect(),
+        ..Item::default()
+    };
+    let offer = &Offer { width: 6, ..Offer::default() };
+    let around =
+        Surroundings { offer, has_groups: true, needs_shell: false, changes_folder: false };
+    let cases: [(&[&str], &str); 4] = [
+        (&["echo", "x{}y"], "echo xay x1y xby x2y"),
+        (&["echo x{}y"], "echo xay x1y xby x2y"),
+        (&["echo", "{4}", "{5}", "x{6}"], "echo 2 x"),
+        (&["echo {4} {5} \"{6}\""], "echo 2  \"\""),
+    ];
+    for (typed, wanted) in cases {
+        let typed = Vec::from_iter(typed.iter().map(|word| word.as_bytes().to_vec()));
+        let template = Template::parse(&typed, &around).unwrap();
+        let filled = template.fill(&[item(&["a", "1"]), item(&["b", "2"])], 1).unwrap();
+        assert_eq!(String::from_utf8(line_of(&filled.words, filled.is_text)).unwrap(), wanted);
+    }
+}
+
+#[test]
+fn each_way_into_a_further_shell_warns_of_a_harmful_value() {
+    for text in [
+        "script -qc 'echo {}' /dev/null",
+        "sg staff 'echo {}'",
+        "su --command 'echo {}'",
+        "sbatch --wrap 'echo {}'",
+        "sbatch --wrap='echo {}'",
+        "env -S 'echo {}'",
+        "f={}; eval \"echo $f\"",
+        r#"f={}; bash -c "echo \"$f\"""#,
+        r#"line="echo {}"; script -qc "$line" log"#,
+    ] {
+        assert!(filled(&[text], &[b"a;b"]).unwrap().warning.is_some(), "{text}");
+        assert_eq!(filled(&[text], &[b"ab"]).unwrap().warning, None, "{text}");
+    }
+    for text in [
+        "eval \"$(hook)\"; echo {}",
+        "python watch {}",
+        "./eval.sh {}",
+        "wc {}; work eval",
+        "env A=b ls -S {}",
+        "./script -c {}",
+        r#"f={}; eval "$($HOME/conda hook)""#,
+        r#"f={}; sh -c "cat \$1" _ "$f""#,
+    ] {
+        assert_eq!(filled(&[text], &[b"a;b"]).unwrap().warning, None, "{text}");
+    }
+}

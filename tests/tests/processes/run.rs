@@ -1,5 +1,6 @@
 //! Tests `remuda run`, on this machine and on clusters.
 
+mod attributes;
 mod cluster;
 mod local;
 mod odd_names;

@@ -164,7 +164,8 @@ fn an_absolute_item_keeps_the_names_on_its_way() {
         run -k 'echo {/} $(basename {//})' ::: $PWD $PWD/b $TOP/sample/a | sed "s/ ${TOP##*/}$//"
         run 'tar -c {} | tar -t' ::: $TOP/sample/a | sed "s|^${TOP#/}||"
         echo 'mkdir -p out/$(dirname $1) && cp $1 out/$1' >../copy.sh
-        run 'ln -s {} links/' ::: $TOP/raw/a || run sh ../copy.sh ::: $TOP/raw/a || find links raw -type f,l 2>&- | wc -l
+        run 'ln -s {} links/' ::: $TOP/raw/a; test $(readlink links/a) = $TOP/raw/a
+        run sh ../copy.sh ::: $TOP/raw/a || find raw -type f,l 2>&- | wc -l
         ln -s $TOP/raw/a link; run sed -i s/a/c/ ::: link; cat link ../raw/a"#,
         "project\nb project\na sample\n/sample/a\n0\nc\na\n",
     );
@@ -409,45 +410,6 @@ fn resume_fetches_what_the_cluster_has_done_since_the_run_was_killed() {
 }
 
 #[test]
-fn times_and_modes_come_home() {
-    for inputs in ["auto", "materialise"] {
-        prints(
-            inputs,
-            r#"umask 022; mkdir d; echo 1 | tee a b d/c >/dev/null; ln a twin; touch -d @1500000000 a b d/c d
-            run 'stat -c %Y d; touch a; gzip -k b; chmod 750 d; mkdir -m 700 {}; touch {}/f .changes' ::: new
-            test twin -nt b -a a -ef twin -a ! -s .changes; stat -c %Y b b.gz d/c; stat -c %a d new"#,
-            "1500000000\n1500000000\n1500000000\n1500000000\n750\n700\n",
-        );
-    }
-}
-
-#[test]
-fn a_changed_file_keeps_its_attributes_and_is_not_taken_from_a_writer() {
-    prints(
-        "auto",
-        r#"echo 1 | tee a log >/dev/null; python3 -c 'import os; os.setxattr("a", "user.k", b"v")'
-        run 'echo 2 >>{}' ::: a 4<a; xargs <a; python3 -c 'import os; print(os.getxattr("a", "user.k"))'
-        exec 3>>log; run 'echo 2 >>{}' ::: log 2>&1 3>&- | grep -c 'open for writing' || true
-        echo 3 >&3; xargs <log"#,
-        "1 2\nb'v'\n1\n1 3\n",
-    );
-}
-
-#[test]
-fn special_bits_and_closed_folders_are_as_after_a_loop() {
-    for inputs in ["auto", "materialise"] {
-        prints(
-            inputs,
-            r#"umask 022; mkdir team closed; chmod 555 closed
-            run 'stat -c %a closed; chmod u+w closed; chmod g+s team; mkdir -m 1777 {}' ::: open
-            stat -c %a closed team open
-            run 'touch {}; chmod u+s {}' ::: tool 2>&1 | grep -c 'tool: its setuid'"#,
-            "555\n755\n2755\n1777\n1\n",
-        );
-    }
-}
-
-#[test]
 fn a_search_for_programs_under_the_absolute_path_of_the_folder_is_refused() {
     prints(
         "auto",
@@ -462,21 +424,21 @@ fn a_search_for_programs_under_the_absolute_path_of_the_folder_is_refused() {
 }
 
 #[test]
-fn a_run_in_place_keeps_the_links_in_the_path_of_its_folder() {
+fn the_python_of_a_venv_brings_its_packages() {
     prints(
         "auto",
-        r#"mkdir -p real/inner; ln -s real/inner link; echo near >name; echo far >real/name
-        cd link; run --in-place 'cd .. && cat {}' ::: name"#,
-        "near\n",
+        r#"/usr/bin/python3 -m venv --without-pip venv; echo 'word = "own"' >$(echo venv/lib/*/site-packages)/module.py
+        run venv/bin/python -c 'import module; print(module.word)' ::: a"#,
+        "own\n",
     );
 }
 
 #[test]
-fn two_tasks_that_give_a_file_different_modes_are_an_error() {
+fn groups_do_not_mix_the_values_of_a_parameter() {
     prints(
         "auto",
-        "echo a >file; chmod 644 file; run chmod {} file ::: u+x o-r 2>&1 | grep -c '^error.*another mode'",
-        "1\n",
+        "touch a; run -X --param rate=1,2 --each-file a echo {rate} {file} 2>&1 | grep -c 'several values'; run -n2 --param rate=1,2 echo {rate}",
+        "1\n1 2\n",
     );
 }
 
@@ -584,6 +546,23 @@ fn an_interrupted_run_in_place_ends_after_its_tasks() {
         r#"remuda run $WHERE --in-place 'trap "sleep 2; echo last >{}; exit" TERM; touch {}; sleep 600' ::: a 2>../said &
         await test -e a; kill $!; wait $! || cat a"#,
         "last\n",
+    );
+}
+
+#[test]
+fn a_run_waits_for_the_tasks_that_a_killed_one_has_left_in_place() {
+    prints(
+        "auto",
+        r#"work='test -e {} && { echo new >>{}; exit; }; trap "sleep 1; echo cancelled >>{}; exit" TERM; touch {}
+            until test -e go; do sleep 0.1; done; echo old >>{}'
+        leave() { rm -f a go ../said; remuda run $WHERE --in-place "$work" ::: a & await test -e a; kill -9 $!; wait $! || :; }
+        again() { remuda run "$@" "$work" ::: a 2>../said & await grep waiting ../said; }
+        leave; again $WHERE --in-place; touch go; wait $!; xargs <a
+        leave; again; eval "$(cut -d'`' -f2 ../said)" >&2; wait $!; xargs <a
+        leave; again; kill $!; wait $! || touch go; remuda run --resume "$work" ::: a 2>../said || grep -c 'resume it with' ../said
+        remuda run --cluster $TOP/.remuda --in-place --resume "$work" ::: a 2>&1; xargs <a
+        run --in-place "$work" ::: a 2>&1; find $TOP/state -name '*.writer'"#,
+        "old new\ncancelled new\n1\nold\n",
     );
 }
 

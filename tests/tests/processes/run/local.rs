@@ -75,6 +75,18 @@ fn tasks_end_with_their_run_and_resume_goes_on() {
 }
 
 #[test]
+fn a_run_waits_until_the_tasks_of_a_killed_run_have_stopped() {
+    prints(
+        r#"work='test -e {} && { echo new >>{}; exit; }; trap "sleep 2; echo old >>$PWD/a; exit 1" TERM; touch {}; sleep 600 & wait'
+        for flag in --resume -k; do
+            remuda run "$work" ::: a & await test -e a; sleep 0.5; kill -9 $!; wait $! || :
+            run $flag "$work" ::: a 2>said; xargs <a; rm a
+        done; find $TOP/state -name '*.writer'"#,
+        "old new\nold new\n",
+    );
+}
+
+#[test]
 fn no_item_and_no_part_of_one_is_left_out() {
     prints(
         r#"echo a,b >list
@@ -194,5 +206,15 @@ fn a_run_outlasts_a_stall_of_its_master() {
         master=$(remuda dev status --dir $(find $TOP/state -name dev.toml -printf %h) | awk '/^master/ { print $2 }')
         kill -STOP $master; sleep 35; kill -CONT $master; touch go; wait $!; xargs <ran"#,
         "a b\n",
+    );
+}
+
+#[test]
+fn a_run_works_under_a_parent_that_ignores_or_blocks_signals() {
+    prints(
+        r#"env --ignore-signal=CHLD remuda run echo ::: a
+        env --block-signal remuda run 'touch {}; sleep 600' ::: started 2>said & await test -e started
+        kill $!; wait $! || echo $?"#,
+        "a\n143\n",
     );
 }

@@ -1,6 +1,10 @@
 //! Tests that no task on a cluster goes on in silence without a file that is here.
 
+use cluster_tests::{Need, has};
+use rustix::process::Signal;
+
 use super::cluster::prints;
+use crate::support::lab::{Equipment, Lab};
 
 /// `try` prints what a run's error says was missed, or else that it works.
 const TRY: &str = r#"try() { run "$@" 2>$TOP/said >$TOP/out && echo works || sed -n 's/^error.*: //p' $TOP/said; }
@@ -23,6 +27,15 @@ fn a_task_that_looks_for_an_unsent_file_brings_nothing_home() {
         try 'find -L . >made; :' ::: 1; test ! -e made
         try 'sh dotenv; false' ::: 1; try sh index ::: ../ref/none; test -e made"#,
         "../ref/r.fai\n./.env\n../data\n../settings, ./in/.cache\n../data\n./.env\nworks\n",
+    );
+}
+
+#[test]
+fn a_named_pipe_matters_only_to_a_task_that_looks_for_it() {
+    prints_on_both_workers(
+        r#"mkfifo queue; try echo ::: a; grep -c queue ../said || :
+        try 'test -p queue; echo {}' ::: a; grep -c 'pipes.* never sent' ../said"#,
+        "works\n0\n./queue\n1\n",
     );
 }
 
@@ -133,5 +146,25 @@ fn a_listing_above_this_folder_or_beside_a_script_counts_until_it_is_allowed() {
         try --resume --allow-missing .. sh list ::: 1; cat made
         try --resume --include ../tools python3 ../tools/all.py ::: 1; grep -c a.csv made"#,
         "..\n../tools\n0\nworks\nproject\nworks\n1\n",
+    );
+}
+
+#[test]
+fn a_worker_that_cannot_see_missed_files_says_so() {
+    if !has(Need::Root) {
+        return;
+    }
+    let mut lab = Lab::start(1, Equipment::default());
+    lab.site.stop("worker-1", Signal::TERM);
+    lab.site.ok("mkdir worker-2");
+    let on_tmpfs = r#"unshare --mount sh -ec 'mount -t tmpfs none worker-2; exec "$@"' sh"#;
+    lab.serve("worker-2", &format!("REMUDA_WORKER_INPUTS=materialise {on_tmpfs}"));
+    super::project::prints(
+        &lab.site.home,
+        "--cluster default",
+        r#"touch .env; echo 'test -e .env || :' >script
+        doubts() { run "$@" sh script ::: 1 2>&1 | grep -c 'may have missed' || :; }
+        doubts; doubts --allow-missing '*'"#,
+        "1\n0\n",
     );
 }

@@ -179,6 +179,74 @@ fn a_task_that_prints_more_than_the_disk_holds_fails() {
 }
 
 #[test]
+fn a_task_that_ends_with_0_after_it_wrote_to_a_full_disk_gets_a_notice_and_is_not_reused() {
+    if !has(Need::Root) {
+        return;
+    }
+    let (cluster, _reported) = workerless();
+    let disk = SmallDisk::mount(cluster.place().join("disk"), "256m");
+    let _worker = Worker::start(&cluster, &disk.folder().join("worker"), "slots = 1", None);
+    for script in
+        ["cat /dev/zero >all 2>&-; sleep 2; rm all", "cat /dev/zero >$TMPDIR/all 2>&- || :"]
+    {
+        let job = submit(&cluster, &[], script);
+        cluster.says(&format!("remuda wait {job}"), 0, "the worker's disk was full");
+    }
+    cluster.prints(
+        r#"mkdir -m 777 marks
+        work='echo $REMUDA_INDEX >>$0; test $REMUDA_INDEX = 0 -o -e $0.room || cat /dev/zero >all 2>&- || :'
+        for flag in --reuse --reuse=tasks; do
+            send() { remuda submit --wait --name disk$flag $flag --array 0-1 -- sh -c "$work" $PWD/marks/$flag >&2; }
+            send; touch marks/$flag.room; send; send; xargs <marks/$flag
+        done"#,
+        "0 1 0 1\n0 1 1\n",
+    );
+}
+
+#[test]
+fn a_task_of_a_run_or_flow_that_fills_the_disk_fails_at_once_and_brings_nothing_home() {
+    if !has(Need::Root) {
+        return;
+    }
+    let (cluster, _reported) = workerless();
+    let disk = SmallDisk::mount(cluster.place().join("disk"), "256m");
+    let _worker = Worker::start(&cluster, &disk.folder().join("worker"), "slots = 1", None);
+    cluster.prints(
+        r#"TOP=$PWD; export XDG_STATE_HOME=$PWD/state; mkdir project; cd project
+        for ending in true false; do
+            remuda run --cluster $TOP "cat /dev/zero >{}; $ending" ::: all 2>&1 | grep -c '^error.*disk'
+        done
+        for work in 'cat /dev/zero >all' 'cat /dev/zero >other 2>&-; touch all; sleep 2; rm other'; do
+            printf '%s\n' 'flow = "f"' '[[job]]' 'name = "a"' "shell = 'set +e; $work; true'" 'output = "all"' 'get = "all=all"' >f.toml
+            remuda run --cluster $TOP --file f.toml 2>&1 | grep -c '^error.*disk'
+        done; ls"#,
+        "1\n1\n1\n1\nf.toml\n",
+    );
+}
+
+#[test]
+fn a_task_of_a_run_that_sleeps_through_a_full_disk_is_done() {
+    if !has(Need::Root) {
+        return;
+    }
+    for settings in ["slots = 1", "slots = 1\ninputs = 'materialise'"] {
+        let (cluster, _reported) = workerless();
+        let disk = SmallDisk::mount(cluster.place().join("disk"), "256m");
+        let _worker = Worker::start(&cluster, &disk.folder().join("worker"), settings, None);
+        cluster.prints(
+            &format!(
+                r#"TOP=$PWD; export XDG_STATE_HOME=$PWD/state; mkdir -m 777 marks; mkdir project; cd project
+                work="touch $TOP/marks/started; until test -e $TOP/go; do sleep 0.1; done; echo whole >{{}}"
+                remuda run --cluster $TOP "$work" ::: out & until test -e ../marks/started; do sleep 0.1; done
+                sleep 2; cat /dev/zero >{0}/all || sleep 2; rm {0}/all; sleep 2; touch ../go; wait $!; cat out"#,
+                disk.folder().display()
+            ),
+            "whole\n",
+        );
+    }
+}
+
+#[test]
 fn a_task_that_has_met_a_full_disk_saves_no_checkpoint() {
     if !has(Need::Root) {
         return;
