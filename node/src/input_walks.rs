@@ -1,12 +1,13 @@
 //! Tells from a shell's text whether a program would stop at an input that is a symbolic link.
 
 mod functions;
+pub mod inner_shells;
 pub mod reading;
 #[cfg(test)]
 mod tests;
 mod text;
+mod variables;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -17,6 +18,10 @@ use crate::pattern::Pattern;
 
 /// The variable that names the folder of inputs.
 pub const FOLDER: &str = "REMUDA_INPUTS";
+
+/// The short flags of GNU tar that take a value.
+const TAR_VALUE_FLAGS: [char; 13] =
+    ['b', 'C', 'f', 'F', 'g', 'H', 'I', 'K', 'L', 'N', 'T', 'V', 'X'];
 
 /// What such a link leads to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,16 +86,6 @@ struct Walk {
     is_called: bool,
 }
 
-#[derive(Clone, Default)]
-struct Variables {
-    /// Those that lead among the inputs, with their paths from that folder.
-    paths: BTreeMap<String, String>,
-    /// Those of `for`, which may name any input.
-    of_loops: BTreeSet<String>,
-    /// The flags among the arguments of this call whose values are inputs, with their paths.
-    of_flags: BTreeMap<String, String>,
-}
-
 impl Walks {
     /// Returns true if a program that follows no link gets this input, or a folder above it.
     #[must_use]
@@ -143,8 +138,8 @@ pub fn advice_for_link(name: &str) -> String {
 }
 
 impl Walk {
-    /// `locate` returns the path of a word from the folder of inputs, if it lies there.
-    fn of(words: &[&str], locate: &dyn Fn(&str) -> Option<String>) -> Option<Walk> {
+    /// `locate` returns the paths among the inputs that a word stands for.
+    fn of(words: &[&str], locate: &dyn Fn(&str) -> Vec<String>) -> Option<Walk> {
         let has = |word| words.contains(&word);
         let walk = |paths| Walk {
             paths,
@@ -156,13 +151,10 @@ impl Walk {
         };
         let locate_all = |operands: &[&str]| {
             let operands = if operands.is_empty() { &["."] } else { operands };
-            Vec::from_iter(operands.iter().filter_map(|word| locate(word)))
+            Vec::from_iter(operands.iter().flat_map(|word| locate(word)))
         };
         if let Some(rest) = after(words, "tar") {
-            // Its first flags need no dash.
-            let has_mode = |letter| {
-                has_flag(rest, letter) || rest.first().is_some_and(|it| has_letter(it, letter))
-            };
+            let has_mode = |letter| flags_of_tar(rest).any(|flags| has_letter(flags, letter));
             let creates = ['c', 'r', 'u'].into_iter().any(has_mode)
                 || ["--create", "--append", "--update"].into_iter().any(has);
             let follows = has_mode('h') || has("--dereference");
@@ -257,27 +249,16 @@ fn makes_hard_link(words: &[&str]) -> bool {
         || words.last().is_some_and(|call| *call == "os.link" || call.ends_with(".hardlink_to"))
 }
 
-/// Returns the path of a word from the folder of inputs. `current` is that of the current folder, if it lies there.
-fn among_inputs(word: &str, variables: &Variables, current: Option<&str>) -> Option<String> {
-    let (start, rest) = match word.strip_prefix('$') {
-        Some(word) => {
-            let (name, rest) = word.split_once('/').unwrap_or((word, ""));
-            (variables.paths.get(name)?.as_str(), rest)
-        }
-        None => (current.filter(|_| !word.starts_with(['/', '-', '>', '<']))?, word),
-    };
-    let parts = start.split('/').chain(rest.split('/')).filter(|part| !["", "."].contains(part));
-    let is_of_loop =
-        |part: &str| part.strip_prefix('$').is_some_and(|name| variables.of_loops.contains(name));
-    let parts = parts.map(|part| if is_of_loop(part) { "*" } else { part });
-    let path = Vec::from_iter(parts).join("/");
-    // These words follow a link at their end.
-    let is_followed = word.ends_with(['/', '.']) || start.ends_with('/') && rest.is_empty();
-    Some(if is_followed && !path.is_empty() { path + "/" } else { path })
+/// Returns the groups of short flags, without the values that may follow them in the same word.
+fn flags_of_tar<'a>(words: &[&'a str]) -> impl Iterator<Item = &'a str> {
+    // The first flags need no dash. Their values are then words of their own.
+    let without_dash = words.first().copied().filter(|word| !word.starts_with('-'));
+    let with_dash = words.iter().filter(|word| word.starts_with('-'));
+    with_dash.filter_map(|word| word.split(TAR_VALUE_FLAGS).next()).chain(without_dash)
 }
 
 /// `-C` changes the folder for the words after it.
-fn operands_of_tar(words: &[&str], locate: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
+fn operands_of_tar(words: &[&str], locate: &dyn Fn(&str) -> Vec<String>) -> Vec<String> {
     let mut paths = Vec::new();
     let mut folder = None;
     let mut words = words.iter();

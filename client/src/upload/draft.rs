@@ -309,7 +309,8 @@ impl CheckedDraft {
         if let Program::Path(path) = program {
             arguments.insert(0, path);
         }
-        [arguments.join(&b' '), self.script()].join(&b'\n')
+        let words = Vec::from_iter(arguments.iter().map(|word| String::from_utf8_lossy(word)));
+        [node::input_walks::inner_shells::line_of(&words).into_bytes(), self.script()].join(&b'\n')
     }
 
     /// Sets [`WALKS_VARIABLE`].

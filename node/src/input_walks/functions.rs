@@ -5,13 +5,18 @@ use std::collections::BTreeMap;
 /// Returns their bodies by their names.
 pub(super) fn functions_in(text: &str) -> BTreeMap<&str, &str> {
     let mut functions = BTreeMap::new();
-    // The open braces, each with its position, and the name of the function that it begins.
-    let mut open = Vec::new();
-    for (position, brace) in text.match_indices(['{', '}']) {
-        if brace == "{" {
-            open.push((position, defined_name(&text[..position])));
-        } else if let Some((start, Some(name))) = open.pop() {
-            functions.insert(name, &text[start + 1..position]);
+    for brackets in [['{', '}'], ['(', ')']] {
+        // The open brackets, each with its position, and the name of the function that it begins.
+        let mut open = Vec::new();
+        for (position, bracket) in text.match_indices(brackets) {
+            if bracket.starts_with(brackets[0]) {
+                open.push((position, defined_name(&text[..position])));
+            } else if let Some((start, Some(name))) = open.pop()
+                // The parentheses of `function NAME()` are no body.
+                && position > start + 1
+            {
+                functions.insert(name, &text[start + 1..position]);
+            }
         }
     }
     functions
@@ -22,7 +27,9 @@ pub(super) fn outside_functions(text: &str) -> String {
     let mut bodies = Vec::from_iter(functions_in(text).into_values());
     // One may lie in another.
     bodies.sort_by_key(|body| std::cmp::Reverse(body.len()));
-    bodies.into_iter().fold(text.to_owned(), |text, body| text.replace(&format!("{{{body}}}"), ""))
+    bodies.into_iter().fold(text.to_owned(), |text, body| {
+        text.replace(&format!("{{{body}}}"), "").replace(&format!("({body})"), "")
+    })
 }
 
 /// Returns the name in `NAME()` or `function NAME` at the end of a text.

@@ -33,6 +33,20 @@ fn only_a_walk_that_would_miss_the_file_counts() {
         ("for name in a ref; do find $REMUDA_INPUTS/$name -type f; done", true),
         ("cd $REMUDA_INPUTS; for name in a ref; do find $name -type f; done", true),
         ("cd $REMUDA_INPUTS; find $(pwd) -type f", true),
+        ("for d in $REMUDA_INPUTS/a /tmp $REMUDA_INPUTS/ref; do find $d -type f; done", true),
+        ("for d in $REMUDA_INPUTS/a $REMUDA_INPUTS/b; do find $d -type f; done", false),
+        ("set -- x $REMUDA_INPUTS/ref; for d; do find $d -type f; done", true),
+        ("set -- x $REMUDA_INPUTS/ref; find $1 -type f", false),
+        ("all=(x \"$REMUDA_INPUTS/ref\"); find \"${all[@]}\" -type f", true),
+        ("all=(\n x\n $REMUDA_INPUTS/ref\n)\nfind ${all[1]} -type f", true),
+        ("all=($REMUDA_INPUTS/a); all+=($REMUDA_INPUTS/ref); tar c ${all[$i]}", true),
+        ("all=(x $REMUDA_INPUTS/ref); find ${all[0]} $all -type f", false),
+        ("sh -c 'find \"$0\" -type f' $REMUDA_INPUTS/ref >out", true),
+        ("n=$(bash -eo pipefail -c 'ls; find \"$@\" -type f' _ a $REMUDA_INPUTS/ref)", true),
+        ("sh -c 'cat $1; tar c .' _ $REMUDA_INPUTS/ref; find $1 -type f", false),
+        ("tar -cvvfout.tar $REMUDA_INPUTS/ref", true),
+        ("tar -cfhere $REMUDA_INPUTS/ref", true),
+        ("tar -x -farchive $REMUDA_INPUTS/ref", false),
         ("other=genome; find $REMUDA_INPUTS/$other -type f", false),
         ("pushd $REMUDA_INPUTS; popd; find . -type f # find $REMUDA_INPUTS -type f", false),
         ("(cd $REMUDA_INPUTS && find . -type f)", true),
@@ -127,6 +141,9 @@ fn a_walk_of_an_argument_reaches_only_the_input_that_its_script_or_function_gets
         ("code/count.sh $REMUDA_INPUTS/ref $REMUDA_INPUTS/other", false),
         ("pack() { tar cf ${2}.tar \"$1\"; }; n=$(pack $REMUDA_INPUTS/ref a)", true),
         ("function all {\n for it in \"$@\"; do find $it; done\n}\nall $REMUDA_INPUTS/ref", true),
+        ("list() (cd /tmp; find \"$1\"); list $REMUDA_INPUTS/ref", true),
+        ("function each() { for it; do find $it; done; }; each a $REMUDA_INPUTS/ref", true),
+        ("all() { find \"$@\"; }; all $REMUDA_INPUTS/a $REMUDA_INPUTS/b", false),
         ("inner() { find $1; }; outer () { inner $2; }; outer a $REMUDA_INPUTS/ref", true),
         (
             "clean() { find $1 -delete; }; use() { clean tmp; cat $1/a; }; use $REMUDA_INPUTS/ref",
@@ -136,6 +153,33 @@ fn a_walk_of_an_argument_reaches_only_the_input_that_its_script_or_function_gets
     ] {
         let walks = Walks::with_scripts(text, &scripts);
         assert_eq!(walks.reach("ref", Target::Folder), wanted, "{text}");
+    }
+}
+
+#[test]
+fn the_words_behind_the_code_of_a_shell_are_its_arguments() {
+    let input = "$REMUDA_INPUTS/ref";
+    for (words, wanted) in [
+        (&["sh", "-ec", "find \"$0\" -type f", input][..], true),
+        (&["nice", "/bin/bash", "-c", "tar c \"$2\" | wc -c", "_", "a b", input], true),
+        (&["sh", "-c", "exec \"$@\"", "_", "find", input, "-type", "f"], true),
+        (&["sh", "-c", "cat $0; tar c .", input], false),
+    ] {
+        let line = inner_shells::line_of(words);
+        assert_eq!(Walks::of(&line).reach("ref", Target::File), wanted, "{line}");
+    }
+}
+
+#[test]
+fn a_link_stays_for_an_inner_shell_that_reads_it_as_argument_zero() {
+    let input = Input { name: "ref", target: Target::File, has_own_name: true };
+    for (rest, wanted) in [
+        ("; sh -ec 'realpath \"$0\"' ref", Need::Link),
+        (" | xargs -n1 bash -e -c 'realpath \"$0\"'", Need::Link),
+        ("; realpath \"$0\"", Need::Real),
+    ] {
+        let text = format!("sh -ec cd $REMUDA_INPUTS; find . -type f{rest}");
+        assert_eq!(Walks::of(&text).need_of(input), wanted, "{text}");
     }
 }
 

@@ -25,7 +25,17 @@ pub(super) fn plain(text: &str) -> String {
     });
     let lines = lines
         .map(|line| Vec::from_iter(without_patterns(line).split(' ').map(plain_word)).join(" "));
-    Vec::from_iter(lines).join("\n").replace(['"', '\'', '}'], "")
+    with_arrays_in_one_line(&Vec::from_iter(lines).join("\n")).replace(['"', '\'', '}'], "")
+}
+
+fn with_arrays_in_one_line(text: &str) -> String {
+    let mut pieces = text.split_inclusive("=(");
+    let mut text = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let (values, rest) = piece.split_at(piece.find(')').unwrap_or(0));
+        text.extend([&values.replace('\n', " "), rest]);
+    }
+    text
 }
 
 /// Makes one plain word of each quoted pattern of grep, which may be empty, or look like several words or commands.

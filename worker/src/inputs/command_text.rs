@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use node::input_walks::inner_shells::line_of;
 use node::input_walks::reading::Script;
 use node::input_walks::{FOLDER, Walks, with_paths_of_shared};
 use proto::description::{IN_START_FOLDER, Program, Runtime, Start, WORKDIR_INPUT};
@@ -42,11 +43,9 @@ pub(super) fn walks_of(spec: &JobSpec, program: Option<&Path>, inputs: &Path) ->
         Program::File(_) | Program::Inline => SUPPLIED.into(),
     };
     let shared = spec.data_inputs().filter(|input| input.entry.is_empty());
-    let arguments = with_paths_of_shared(
-        &String::from_utf8_lossy(&arguments.join(&b' ')),
-        shared.map(|input| input.name.as_str()),
-    );
-    let command = format!("{called} {arguments}");
+    let arguments = arguments.iter().map(|word| String::from_utf8_lossy(word));
+    let words = Vec::from_iter([called].into_iter().chain(arguments));
+    let command = with_paths_of_shared(&line_of(&words), shared.map(|input| input.name.as_str()));
     let mut scripts = Vec::new();
     let mut unread = vec![format!("./{command}")];
     if let Some(program) = program {

@@ -87,11 +87,15 @@ fn single_files_are_real_for_a_command_or_script_that_walks_them() {
             printf '#!/bin/sh\nhere=$(dirname $(readlink -f "$0"))\nsh -eu $here/walk.sh\n' >code/start; chmod +x code/start
             run $inputs --workdir code -- ./start
             run $inputs --input code/walk.sh -- sh -c 'sh "$REMUDA_INPUTS/walk.sh"'
+            echo 'find $REMUDA_INPUTS/one -type f | wc -l' >code/one.sh
+            run $inputs --input code/one.sh --input-paths -- sh -c 'sh "$0"' {input:one.sh}
             run $inputs --input-paths -- sh -ec 'tar -cP {input:one} {input:ref} {input:part} | tar -xPO | wc -l'
             run $inputs --input-paths -- find {input:one} -type f -printf '%f\n'
+            run $inputs --input-paths -- sh -ec 'find "$1" -type f -printf "%f\n"' _ {input:one}
+            run $inputs -- sh -ec 'for it in $REMUDA_INPUTS/ref $REMUDA_INPUTS/one; do find $it -type f -name "o*"; done | wc -l'
             mkdir -p samples/0; touch samples/0/a; echo 'find "$1" -type f -printf "%f\n"' >code/list.sh
             run --input sample=samples/{index} --workdir code -- sh -c 'sh list.sh $REMUDA_INPUTS/sample'"#,
-            "6 1200003\n4 800002\n0\n3\n4\n400002\none\na\n",
+            "6 1200003\n4 800002\n0\n3\n4\n1\n400002\none\none\n1\na\n",
         );
     }
 }
