@@ -180,20 +180,27 @@ class RemudaFileSystem(AbstractFileSystem):
         recursive: bool = False,
         maxdepth: int | None = None,
         assume_literal: bool = False,
+        withdirs: bool = True,
         **kwargs: Any,
     ) -> list[str]:
         """As fsspec's, but the name of a file that exists is never a pattern."""
         paths = [path] if isinstance(path, (str, os.PathLike)) else list(path)
         literal = [it for it in paths if self._is_literal(it)]
-        found = set(self._strip_protocol(literal))
+        named = [it for it in literal if withdirs or not recursive or self.isfile(str(it))]
+        found = set(self._strip_protocol(named))
         for it in literal if recursive else ():
-            found.update(self.find(it, maxdepth=maxdepth, withdirs=True))
+            found.update(self.find(it, maxdepth=maxdepth, withdirs=withdirs))
+        # Older releases of fsspec lack this parameter.
+        if not withdirs:
+            kwargs["withdirs"] = False
         if others := [it for it in paths if it not in literal]:
             try:
                 found.update(super().expand_path(others, recursive, maxdepth, **kwargs))
             except FileNotFoundError:
                 if not found:
                     raise
+        if literal and not found:
+            raise FileNotFoundError(path)
         return sorted(found)
 
     def _pairs(

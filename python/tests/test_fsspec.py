@@ -156,6 +156,8 @@ class TestOwn(Fixtures):
             {odd: b"odd", plain: b"plain", f"{fs_path}/d[1]/{name}": b"1", f"{fs_path}/d1/a": b"2"}
         )
         assert fs.cat(odd) == b"odd"
+        files = fs.expand_path([odd, f"{fs_path}/d[1]"], recursive=True, withdirs=False)
+        assert set(files) == {odd, f"{fs_path}/d[1]/{name}"}
         fs.get(odd, str(tmp_path / "got"))
         assert (tmp_path / "got").read_bytes() == b"odd"
         fs.mv(odd, f"{fs_path}/moved")
