@@ -93,6 +93,12 @@ impl Walks {
         self.walks.iter().any(|walk| walk.distances(name, target).next().is_some())
     }
 
+    /// Returns true if that holds for a file or for a folder.
+    #[must_use]
+    pub fn may_reach(&self, name: &str) -> bool {
+        self.reach(name, Target::File) || self.reach(name, Target::Folder)
+    }
+
     /// Returns true if the text moves, removes or replaces this input, which a mount does not allow.
     #[must_use]
     pub fn replaces(&self, name: &str) -> bool {

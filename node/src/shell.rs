@@ -154,7 +154,7 @@ pub fn evaluates_variable(text: &[u8]) -> bool {
         let program = words.find(|word| !["do", "then", "else", "{", "("].contains(word));
         let code = match program {
             Some("eval") => Vec::from_iter(words).join(" "),
-            Some(shell) if SHELLS.contains(&shell) || shell == "script" => {
+            Some(shell) if is_shell(shell) || shell == "script" => {
                 let quoted = command.split_once("c \"").map_or("", |(_, rest)| rest);
                 quoted.replace("\\\"", "").split('"').next().unwrap_or_default().replace("\\$", "")
             }
@@ -173,7 +173,12 @@ fn ends_with_shell(command: &str) -> bool {
         Some(first) if starts_other(first) => words.next_back(),
         first => first.filter(|_| words.next().is_none()),
     };
-    program.is_some_and(|word| SHELLS.contains(&word.rsplit('/').next().unwrap_or(word)))
+    program.is_some_and(is_shell)
+}
+
+/// Returns true for the name or path of a shell of the family of `sh`.
+pub fn is_shell(program: &str) -> bool {
+    SHELLS.contains(&program.rsplit('/').next().unwrap_or(program))
 }
 
 /// Returns true if a text may change its current folder.
@@ -227,8 +232,8 @@ pub fn reader_of(word: &[u8], before: &[Vec<u8>]) -> Option<Reader> {
 }
 
 /// Returns the program that reads the word after these as code.
-pub fn reader_after(words: &[Vec<u8>]) -> Option<Reader> {
-    let words = Vec::from_iter(words.iter().map(|word| String::from_utf8_lossy(word)));
+pub fn reader_after(words: &[impl AsRef<[u8]>]) -> Option<Reader> {
+    let words = Vec::from_iter(words.iter().map(|word| String::from_utf8_lossy(word.as_ref())));
     let mut reader = None;
     for (position, word) in words.iter().enumerate() {
         let name = word
@@ -251,12 +256,14 @@ pub fn reader_after(words: &[Vec<u8>]) -> Option<Reader> {
                 })
         };
         let is_code = match name {
-            _ if SHELLS.contains(&name) => {
+            _ if is_shell(name) => {
                 has_only_flags(&['o', 'O'])
                     && rest.iter().any(|flag| is_short(flag) && flag.contains('c'))
             }
             "python" | "pypy" => follows(&['c']),
             "script" if word.starts_with("./") => false,
+            // The flag is that of the shell which it starts.
+            "flock" if rest.iter().any(|word| is_shell(word)) => false,
             "fish" | "csh" | "tcsh" | "su" | "runuser" | "flock" | "script" | "psql" => {
                 follows(&['c']) || has_option("--command")
             }
@@ -274,7 +281,7 @@ pub fn reader_after(words: &[Vec<u8>]) -> Option<Reader> {
             _ => false,
         };
         match is_code {
-            true if SHELLS.contains(&name) => reader = Some(Reader::Shell),
+            true if is_shell(name) => reader = Some(Reader::Shell),
             true => return Some(Reader::Other(name.to_owned())),
             false => {}
         }

@@ -79,6 +79,8 @@ pub(crate) struct History {
     held: HashMap<Key, Vec<HeldTask>>,
     /// The jobs whose results may not have been fetched, with the keys of each task.
     pub(crate) open_jobs: BTreeMap<JobId, Vec<Vec<Key>>>,
+    /// The same with their journals, and also those whose items a fresh run has made undone.
+    unclosed_jobs: BTreeMap<JobId, PathBuf>,
     /// The jobs of the ended runs, in the order of their items.
     pub(crate) job_order: Vec<JobId>,
     /// The jobs of the runs that still go on.
@@ -337,6 +339,7 @@ impl History {
                 kind::JOB => {
                     job = JobId(number);
                     self.job_order.push(job);
+                    self.unclosed_jobs.insert(job, path.to_owned());
                 }
                 kind::TASK | kind::MORE if !is_alive => {
                     let tasks = self.open_jobs.entry(job).or_default();
@@ -366,7 +369,10 @@ impl History {
                     let streams = HeldStreams::InCluster { job: holding_job, task: after_key };
                     self.held.entry(key).or_default().push(HeldTask { streams, other_keys });
                 }
-                kind::CLOSED => _ = self.open_jobs.remove(&JobId(number)),
+                kind::CLOSED => {
+                    self.open_jobs.remove(&JobId(number));
+                    self.unclosed_jobs.remove(&JobId(number));
+                }
                 _ => {}
             }
         }

@@ -27,10 +27,11 @@ pub(crate) fn await_earlier_tasks(journals: &Journals, flags: &Run) -> Result<()
         match &left.writer {
             Writer::OwnWorker(name) => await_worker(name),
             Writer::Cluster(name) => {
-                let jobs = journals.open_jobs_of(&left)?;
+                let history = journals.read()?;
+                let jobs = history.unclosed_jobs_of(&left);
                 let is_own =
                     cluster_name(flags.cluster.clone()).is_some_and(|own| is_same(&own, name));
-                let is_resumed = flags.resume && journals.read()?.has_any_open(&jobs);
+                let is_resumed = flags.resume && history.has_any_open(&jobs);
                 // This run takes them over, and prints their results as they come.
                 if is_own && is_resumed {
                     continue;

@@ -28,9 +28,7 @@ pub(super) fn has_missed_links_in_release_4(draft: &CheckedDraft, results: &[Rea
     let Some(walks) = walks_among_links(draft, results) else { return false };
     let inputs = draft.draft().inputs.iter().map(|input| &input.name);
     let names = inputs.chain(results.iter().map(|input| &input.name)).map(String::as_str);
-    names
-        .chain(entries_of(draft))
-        .any(|name| walks.reach(name, Target::Folder) || walks.reach(name, Target::File))
+    names.chain(entries_of(draft)).any(|name| walks.may_reach(name))
 }
 
 /// Returns the walks in the command and its script, if its tasks have folders of inputs of their own.

@@ -3,8 +3,7 @@
 use std::borrow::Borrow;
 
 use super::text::has_letter;
-
-const SHELLS: [&str; 4] = ["sh", "bash", "dash", "zsh"];
+use crate::shell::{Reader, reader_after};
 
 /// The assignment that stands for the first argument.
 const ZERO: &str = "0=";
@@ -60,10 +59,8 @@ pub(super) fn may_have_argument_zero(text: &str) -> bool {
 
 /// Returns true if these words end in a shell and its flags, of which the last has `-c`.
 fn expects_code(words: &[&str]) -> bool {
-    let is_flag = |word: &&str| word.starts_with('-') || *word == "pipefail";
-    let program = words.iter().rev().find(|word| !is_flag(word));
     words.last().is_some_and(|flag| flag.starts_with('-') && has_letter(flag, 'c'))
-        && program.and_then(|it| it.rsplit('/').next()).is_some_and(|it| SHELLS.contains(&it))
+        && matches!(reader_after(words), Some(Reader::Shell))
 }
 
 /// The subshell gives the arguments of the outer shell back at its end.

@@ -1,7 +1,7 @@
 //! Takes over the jobs of a run that has died. On a cluster they have gone on without it.
 
 use client::{Client, ClientError};
-use proto::description::{InputSource, JobDescription, WORKDIR_INPUT};
+use proto::description::{InputSource, WORKDIR_INPUT};
 use proto::ids::{FileId, JobId};
 use terminal::connect::OrFail;
 use terminal::failure::Failure;
@@ -17,11 +17,10 @@ impl EventLoop<'_> {
         let client = cluster.client();
         for job in std::mem::take(&mut history.job_order) {
             let Some(keys) = history.open_jobs.remove(&job) else { continue };
-            let description = match description_of(client, job) {
+            let tree = match tree_of(client, job) {
                 Err(error) if error.is_of_missing_job() => continue,
                 found => found.or_fail()?,
             };
-            let tree = tree_of(&description);
             let can_fetch = tree.is_none() || matches!(self.site.kind, Kind::Mirrored { .. });
             // The worker of a local job has ended with its run.
             if self.site.is_local() || !can_fetch {
@@ -49,13 +48,11 @@ impl EventLoop<'_> {
     }
 }
 
-fn description_of(client: &Client, job: JobId) -> Result<JobDescription, ClientError> {
-    client.whole_description(client.describe_fully(job)?.0.description)
-}
-
-fn tree_of(description: &JobDescription) -> Option<FileId> {
-    description.inputs.iter().find_map(|input| match input.source {
+/// Returns what a job was sent of this machine.
+fn tree_of(client: &Client, job: JobId) -> Result<Option<FileId>, ClientError> {
+    let description = client.whole_description(client.describe_fully(job)?.0.description)?;
+    Ok(description.inputs.iter().find_map(|input| match input.source {
         InputSource::Tree { tree, .. } if input.name == WORKDIR_INPUT => Some(tree),
         _ => None,
-    })
+    }))
 }

@@ -10,10 +10,7 @@ use std::path::{Path, PathBuf};
 use proto::ids::JobId;
 use terminal::failure::{Context, Failure};
 
-use super::{
-    Journal, Journals, MARK_EXTENSION, entries_of, is_alive, is_journal, is_mark, kind, records,
-    writing,
-};
+use super::{History, Journal, Journals, MARK_EXTENSION, entries_of, is_alive, is_mark, writing};
 
 /// What executes such tasks, by its name.
 pub(crate) enum Writer {
@@ -57,21 +54,13 @@ impl Journals {
         };
         journals.filter_map(read).collect()
     }
+}
 
+impl History {
     /// Returns the jobs of that run whose end no run has seen.
-    pub(crate) fn open_jobs_of(&self, left: &LeftWriter) -> Result<BTreeSet<JobId>, Failure> {
-        let mut jobs = BTreeSet::new();
-        let mut closed = BTreeSet::new();
-        for path in entries_of(&self.0).into_iter().filter(|path| is_journal(path)) {
-            for (kind, number) in records(&path).context(|| format!("read {}", path.display()))? {
-                match kind {
-                    kind::JOB if path == left.journal => _ = jobs.insert(JobId(number)),
-                    kind::CLOSED => _ = closed.insert(JobId(number)),
-                    _ => {}
-                }
-            }
-        }
-        Ok(&jobs - &closed)
+    pub(crate) fn unclosed_jobs_of(&self, left: &LeftWriter) -> BTreeSet<JobId> {
+        let jobs = self.unclosed_jobs.iter().filter(|(_, journal)| **journal == left.journal);
+        jobs.map(|(job, _)| *job).collect()
     }
 }
 

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use node::input_walks::inner_shells::line_of;
 use node::input_walks::reading::Script;
 use node::input_walks::{FOLDER, Walks, with_paths_of_shared};
+use node::shell::is_shell;
 use proto::description::{IN_START_FOLDER, Program, Runtime, Start, WORKDIR_INPUT};
 
 use crate::logic::job::JobSpec;
@@ -23,9 +24,6 @@ const NAMED_SCRIPTS: usize = 16;
 
 /// What stands in a command for the program that its job supplies.
 const SUPPLIED: &str = "supplied-program";
-
-/// The words behind which a file is a shell's script.
-const SHELLS: [&str; 6] = ["sh", "bash", "dash", "zsh", "source", "."];
 
 /// `program` is the one that the job supplies, and `inputs` the folder of its common inputs.
 pub(super) fn walks_of(spec: &JobSpec, program: Option<&Path>, inputs: &Path) -> io::Result<Walks> {
@@ -53,7 +51,7 @@ pub(super) fn walks_of(spec: &JobSpec, program: Option<&Path>, inputs: &Path) ->
         unread.push(text.clone());
         scripts.push(Script { name: SUPPLIED.to_owned(), text });
     }
-    let makes_hard_links = Walks::with_scripts(&command, &scripts).makes_hard_links;
+    let without_named = Walks::with_scripts(&command, &scripts);
     let mut seen = BTreeSet::new();
     while let Some(naming) = unread.pop() {
         for named in files_named_in(&naming, spec, inputs) {
@@ -68,9 +66,12 @@ pub(super) fn walks_of(spec: &JobSpec, program: Option<&Path>, inputs: &Path) ->
             }
         }
     }
+    if seen.is_empty() {
+        return Ok(without_named);
+    }
     let mut walks = Walks::with_scripts(&command, &scripts);
     // A link somewhere in a named script is not worth a copy of a large input.
-    walks.makes_hard_links = makes_hard_links;
+    walks.makes_hard_links = without_named.makes_hard_links;
     Ok(walks)
 }
 
@@ -106,7 +107,7 @@ fn files_named_in(text: &str, spec: &JobSpec, inputs: &Path) -> BTreeSet<NamedFi
             None => None,
         };
         files.extend(path.map(|path| NamedFile { path, is_for_shell }));
-        follows_shell = SHELLS.contains(&word.rsplit('/').next().unwrap_or(word));
+        follows_shell = is_shell(word) || ["source", "."].contains(&word);
     }
     files
 }

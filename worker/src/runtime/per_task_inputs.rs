@@ -118,7 +118,8 @@ impl PerTaskInputs {
     /// Returns the name of an input that the command walks, but that is a link in the folder `inputs`.
     pub(super) fn missed_link(&self, view: &JobInputs, inputs: &Path) -> Option<&str> {
         let is_missed = |own: &&TaskInput| {
-            view.walks.reach(&own.name, target_at(&own.path)) && inputs.join(&own.name).is_symlink()
+            let target = target_of(view, &own.name, &own.path);
+            view.walks.reach(&own.name, target) && inputs.join(&own.name).is_symlink()
         };
         self.0.iter().find(is_missed).map(|own| own.name.as_str())
     }
@@ -301,13 +302,17 @@ fn move_folder(from: &Path, to: &Path) -> io::Result<()> {
 
 fn need_of(view: &JobInputs, name: &str, path: &Path, has_own_name: bool) -> Need {
     let is_read_only = || path.metadata().is_ok_and(|found| found.permissions().readonly());
-    match view.walks.need_of(Input { name, target: target_at(path), has_own_name }) {
+    match view.walks.need_of(Input { name, target: target_of(view, name, path), has_own_name }) {
         Need::Either if view.walks.removes_copy && is_read_only() => Need::Link,
         need => need,
     }
 }
 
-fn target_at(path: &Path) -> Target {
+fn target_of(view: &JobInputs, name: &str, path: &Path) -> Target {
+    // Only a walk makes the kind matter, so other tasks are spared the system call.
+    if !view.walks.may_reach(name) {
+        return Target::Other;
+    }
     match path.symlink_metadata() {
         Ok(found) if found.is_dir() => Target::Folder,
         Ok(found) if found.is_file() => Target::File,
