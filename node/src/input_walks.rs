@@ -82,15 +82,13 @@ struct Walk {
     needs_files: bool,
     /// If there are any, it takes only the files whose names match one.
     names: Vec<Pattern>,
-    /// True if its operands were found by way of a call's arguments, which is less sure.
-    is_called: bool,
 }
 
 impl Walks {
     /// Returns true if a program that follows no link gets this input, or a folder above it.
     #[must_use]
     pub fn reach(&self, name: &str, target: Target) -> bool {
-        self.walks.iter().any(|walk| walk.distances(name, target).next().is_some())
+        self.walks.iter().any(|walk| walk.misses(name, target))
     }
 
     /// Returns true if that holds for a file or for a folder.
@@ -109,15 +107,11 @@ impl Walks {
     #[must_use]
     pub fn need_of(&self, input: Input<'_>) -> Need {
         let Input { name, target, has_own_name } = input;
-        let may_read_link = match target {
-            Target::File => self.reads_links || has_own_name && self.starts_other_program,
-            Target::Folder | Target::Other => {
-                // A walk of all inputs may be for the log, or for another input. One of this folder has never worked.
-                let sure = self.walks.iter().filter(|walk| !walk.is_called);
-                let mut distances = sure.flat_map(|walk| walk.distances(name, target));
-                let is_operand = distances.any(|distance| distance == 0);
-                has_own_name && (self.reads_links || self.starts_other_program && !is_operand)
-            }
+        // A released script may work although its walk finds nothing, as when that is for the log.
+        let may_read_link = if has_own_name {
+            self.reads_links || self.starts_other_program
+        } else {
+            self.reads_links && target == Target::File
         };
         if self.reach(name, target) && !may_read_link {
             Need::Real
@@ -153,7 +147,6 @@ impl Walk {
             depth: usize::MAX,
             needs_files: true,
             names: Vec::new(),
-            is_called: false,
         };
         let locate_all = |operands: &[&str]| {
             let operands = if operands.is_empty() { &["."] } else { operands };
@@ -198,16 +191,16 @@ impl Walk {
         }
     }
 
-    /// Returns how far an input lies below each operand from which the walk would miss it as a link.
-    fn distances(&self, name: &str, target: Target) -> impl Iterator<Item = usize> {
+    /// Returns true if the walk would miss the content of an input that is a link.
+    fn misses(&self, name: &str, target: Target) -> bool {
         let last_part = name.rsplit('/').next().unwrap_or(name).as_bytes();
         let has_name = self.names.is_empty() || self.names.iter().any(|it| it.matches(last_part));
-        let is_wanted = move |distance: &usize| match target {
-            Target::File => self.needs_files && has_name && *distance <= self.depth,
-            Target::Folder => *distance < self.depth,
+        let is_wanted = |distance: usize| match target {
+            Target::File => self.needs_files && has_name && distance <= self.depth,
+            Target::Folder => distance < self.depth,
             Target::Other => false,
         };
-        let distance_from = move |path: &String| {
+        let distance_from = |path: &String| {
             let pattern = Pattern::new(path.trim_end_matches('/'));
             let is_operand = |above: &Path| {
                 if above == "" {
@@ -221,7 +214,7 @@ impl Walk {
             let is_followed = self.follows_operands || path.ends_with('/');
             (distance > 0 || !is_followed).then_some(distance)
         };
-        self.paths.iter().filter_map(distance_from).filter(is_wanted)
+        self.paths.iter().filter_map(distance_from).any(is_wanted)
     }
 }
 

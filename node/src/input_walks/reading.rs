@@ -112,8 +112,6 @@ impl Reading<'_> {
         let Some(&body) = self.bodies.get(name).filter(|_| self.call_count < CALLS) else { return };
         let Some(inner) = variables.of_call(arguments) else { return };
         self.call_count += 1;
-        let first = self.found.walks.len();
         self.read(&plain(&with_arguments_first(&outside_functions(body))), inner);
-        self.found.walks[first..].iter_mut().for_each(|walk| walk.is_called = true);
     }
 }

@@ -101,14 +101,15 @@ fn a_file_keeps_the_link_to_its_own_name_if_any_program_may_ask_for_that() {
 }
 
 #[test]
-fn a_folder_keeps_the_link_to_its_own_name_beside_a_walk_of_all_inputs_and_any_program() {
+fn a_folder_keeps_the_link_to_its_own_name_if_any_program_may_ask_for_that() {
     let input = Input { name: "sample", target: Target::Folder, has_own_name: true };
     for (text, wanted) in [
         ("find $REMUDA_INPUTS >list; python3 step.py", Need::Link),
         ("find $REMUDA_INPUTS -type f | sort", Need::Real),
         ("find $REMUDA_INPUTS -name '*.py'; python3 step.py", Need::Link),
         ("tar -c $REMUDA_INPUTS | zstd", Need::Real),
-        ("find $REMUDA_INPUTS/sample -name '*.fq' | xargs aligner", Need::Real),
+        ("find $REMUDA_INPUTS/sample -name '*.fq' | xargs cat", Need::Real),
+        ("echo $(find $REMUDA_INPUTS/sample -type f | wc -l) >&2; python3 step.py", Need::Link),
         ("list() { find $1; }; list $REMUDA_INPUTS/sample | sort", Need::Real),
         ("list() { find $1; }; list $REMUDA_INPUTS/sample; python3 step.py", Need::Link),
     ] {

@@ -2,10 +2,12 @@
 
 /// The programs that never ask for the name behind a link unless the text shows it, and the words of the shell's own.
 const PLAIN_PROGRAMS: &str = "\
-    : [ awk basename break bzip2 cat cd cksum continue cp cut date dirname done echo egrep exit \
-    export fgrep fi find for grep gzip head local ls mapfile md5sum mkdir paste popd printf pushd \
-    read readarray readlink realpath return rm sed set sha1sum sha256sum sha512sum shift sleep sort \
-    tail tar tee test touch tr true uniq wc xz zcat zstd";
+    : [ [[ awk base64 basename break bzcat bzip2 cat cd chmod cksum cmp comm continue cp cut \
+    date diff dirname done du echo egrep exit export expr false fgrep fi find for grep gunzip \
+    gzip head hostname join jq local ls mapfile md5sum mkdir mktemp nl nproc od paste pigz popd \
+    printf pushd read readarray readlink realpath return rev rm sed seq set sha1sum sha256sum \
+    sha512sum shift sleep sort split stat tac tail tar tee test touch tr true uniq wait wc xz \
+    xzcat zcat zgrep zstd";
 
 /// The words behind which a command begins.
 const BEFORE_PROGRAM: &str = "! bash do elif else function if sh then while xargs";

@@ -189,8 +189,10 @@ fn released_scripts_still_read_the_links_of_folders() {
             name='import pathlib; print(pathlib.Path("file").resolve().name)'
             both="cd \$REMUDA_INPUTS; find . -type f >/dev/null; /usr/bin/python3 -c '$name'"
             run --each-line list --input file=samples/{line}/a -- sh -ec "$both" 2>said
-            remuda submit --dry-run --each-file list -- sh -ec "$both" 2>&1 | grep -o 'file is a link'"#,
-            "s1\na\ndata\ndata\nsample/a\nsample is a link\nfile is a link\na\nfile is a link\n",
+            remuda submit --dry-run --each-file list -- sh -ec "$both" 2>&1 | grep -o 'file is a link'
+            both="cd \$REMUDA_INPUTS; find file -name '*.tmp'; /usr/bin/python3 -c '$name'"
+            run --each-line list --input file=samples/{line} -- sh -ec "$both" 2>said"#,
+            "s1\na\ndata\ndata\nsample/a\nsample is a link\nfile is a link\na\nfile is a link\ns1\n",
         );
     }
 }
