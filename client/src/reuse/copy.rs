@@ -15,8 +15,7 @@ use super::old_results::OldResult;
 use super::plan::{Decision, TaskPlan};
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::notes::{Code, RunReason, last_notices, read_notice};
-use crate::results::outputs::output_length;
+use crate::notes::{Code, RunReason};
 
 /// The bytes of results that are in memory at a time, as far as the tasks before let one expect.
 const BATCH_BYTES: usize = 32 << 20;
@@ -108,14 +107,6 @@ impl Client {
             }
         }
         Ok(whole)
-    }
-
-    fn notice_codes(&self, outputs: &[Output]) -> Result<Vec<Code>, ClientError> {
-        let Some(stderr) = outputs.iter().find(|output| output.kind == OutputKind::Stderr) else {
-            return Ok(Vec::new());
-        };
-        let end = self.read_output_piece(stderr, output_length(stderr).saturating_sub(4_096))?;
-        Ok(last_notices(&end).map(|line| read_notice(&line).0).collect())
     }
 
     fn store_segment(&self, job: JobId, open: OpenSegment) -> Result<Vec<ReusedRun>, ClientError> {

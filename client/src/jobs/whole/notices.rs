@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use proto::limits::BLOCK_BYTES;
+use proto::segment::Output;
 use proto::status::{OutputKind, TaskState};
 
 use super::details::Details;
@@ -91,8 +92,29 @@ impl Client {
         Ok(notes)
     }
 
+    /// Reads all tasks, because the masters' sample may lack the one that has it.
     pub(crate) fn has_notice(&self, whole: &Lineage, code: Code) -> Result<bool, ClientError> {
-        Ok(self.tally(whole)?.notices.keys().any(|notice| notice.code == code))
+        if whole.counted_parts().all(|(_, part)| part.entry.noticed_count == 0) {
+            return Ok(false);
+        }
+        let mut sections = self.sections_in(whole, Lineage::ALL);
+        while let Some(section) = sections.next_section()? {
+            for task in section.outputs_with_notices()? {
+                if self.notice_codes(&task.outputs)?.contains(&code) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    pub(crate) fn notice_codes(&self, outputs: &[Output]) -> Result<Vec<Code>, ClientError> {
+        let Some(stderr) = outputs.iter().find(|output| output.kind == OutputKind::Stderr) else {
+            return Ok(Vec::new());
+        };
+        let start = output_length(stderr).saturating_sub(END_BYTES);
+        let end = self.read_output_piece(stderr, start)?;
+        Ok(last_notices(&end).map(|line| read_notice(&line).0).collect())
     }
 
     fn tally(&self, whole: &Lineage) -> Result<Tally, ClientError> {

@@ -204,6 +204,23 @@ fn a_task_that_ends_with_0_after_it_wrote_to_a_full_disk_gets_a_notice_and_is_no
 }
 
 #[test]
+fn reuse_finds_a_full_disk_among_more_notices_than_the_masters_name() {
+    if !has(Need::Root) {
+        return;
+    }
+    let (cluster, _reported) = workerless();
+    let disk = SmallDisk::mount(cluster.place().join("disk"), "256m");
+    let _worker = Worker::start(&cluster, &disk.folder().join("worker"), "slots = 1", None);
+    // Each task gets a notice of its dropped file. The masters name all but the last.
+    cluster.prints(
+        r#"work='echo >dropped; test $REMUDA_INDEX != 1000 || cat /dev/zero >all 2>&- || :'
+        send() { remuda submit "$@" --name disk --reuse --array 0-1000 -- sh -c "$work" 2>&1; }
+        send --wait >said; send | grep -o 'written to a full disk'"#,
+        "written to a full disk\n",
+    );
+}
+
+#[test]
 fn a_task_of_a_run_or_flow_that_fills_the_disk_fails_at_once_and_brings_nothing_home() {
     if !has(Need::Root) {
         return;
