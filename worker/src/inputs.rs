@@ -20,6 +20,7 @@ mod fetch;
 mod file_events;
 mod lines;
 pub(crate) mod locality;
+mod memory_files;
 mod mounted;
 mod omissions;
 mod own_copies;

@@ -13,11 +13,10 @@ use std::sync::Arc;
 
 use node::clock::Clock;
 use parking_lot::Mutex;
-use proto::ids::FileId;
 use proto::time::{Duration, Instant};
-use rustix::fs::statfs;
 
 use super::file_events::{FileEvents, Subscription};
+use super::memory_files::MemoryFiles;
 
 /// Python adds this folder beside each module that it imports, and checks its content before use.
 const PYTHON_CACHE: &str = "__pycache__";
@@ -43,6 +42,7 @@ pub(super) struct ChangeWatch {
     has_unwatched_folders: bool,
     /// The [`mark_of`] each file as it was fetched.
     marks: HashSet<u64>,
+    memory_files: MemoryFiles,
     state: Mutex<State>,
 }
 
@@ -76,8 +76,7 @@ impl ChangeWatch {
         let mut watched_folders = HashMap::new();
         let mut has_unwatched_folders = false;
         let mut marks = HashSet::new();
-        let is_tmpfs = |folder| statfs(folder).is_ok_and(|it| it.f_type == libc::TMPFS_MAGIC);
-        let is_in_memory = folders.iter().any(is_tmpfs);
+        let mut memory_files = MemoryFiles::for_folders(&folders);
         // Only a file's own watch sees a write through a hard link.
         let original = fingerprint(&folders, |Entry { path, metadata }| {
             entry_count += 1;
@@ -88,9 +87,9 @@ impl ChangeWatch {
                 watched_folders.extend(watch.map(|watch| (watch, path.clone())));
             } else {
                 has_unwatched_files |= watch.is_none();
-                files.extend(
-                    watch.map(|watch| (watch, WatchedFile::of(path, metadata, is_in_memory))),
-                );
+                let file = WatchedFile { path: path.clone(), metadata: metadata.clone() };
+                files.extend(watch.map(|watch| (watch, file)));
+                memory_files.add(path);
                 marks.insert(mark_of(path, metadata));
             }
         });
@@ -107,6 +106,7 @@ impl ChangeWatch {
             watched_folders,
             has_unwatched_folders,
             marks,
+            memory_files,
             state,
         }
     }
@@ -126,8 +126,14 @@ impl ChangeWatch {
     fn has_changed(&self, state: &mut State) -> bool {
         let seen = self.events.take();
         let mut closed = seen.closed.iter().filter_map(|watch| self.files.get(watch));
-        state.is_changed |= seen.has_write || closed.any(WatchedFile::differs);
-        let has_doubt = seen.has_doubt || self.has_unwatched_files && !seen.closed.is_empty();
+        let differs = |file: &WatchedFile| file.differs() || self.memory_files.differs(&file.path);
+        let has_unknown_writer = self.has_unwatched_files && !seen.closed.is_empty();
+        state.is_changed = state.is_changed
+            || seen.has_write
+            || closed.any(differs)
+            || has_unknown_writer
+                && self.memory_files.paths().any(|path| self.memory_files.differs(path));
+        let has_doubt = seen.has_doubt || has_unknown_writer;
         for (watch, name) in seen.opened {
             let path = self.watched_folders.get(&watch).map(|folder| folder.join(name));
             state.opened.extend(path.map(|path| (path, state.use_count)));
@@ -152,12 +158,14 @@ impl ChangeWatch {
 
     /// Returns true if a file differs that was opened since a use began.
     fn has_changed_opened(&self, state: &State, since: u64) -> bool {
+        let is_being_changed = |path| self.memory_files.is_being_changed(path);
         if self.has_unwatched_folders {
-            return self.differs();
+            return self.differs() || self.memory_files.paths().any(is_being_changed);
         }
         let mut opened = state.opened.iter().filter(|(_, last_use)| **last_use >= since);
         opened.any(|(path, _)| {
             !path.symlink_metadata().is_ok_and(|found| self.marks.contains(&mark_of(path, &found)))
+                || is_being_changed(path)
         })
     }
 }
@@ -171,7 +179,9 @@ impl SharedUse {
     pub(super) fn is_disturbed(&self) -> bool {
         let mut state = self.watch.state.lock();
         if state.user_count > 1 && !self.watch.has_changed(&mut state) {
-            state.is_changed = self.watch.has_changed_opened(&state, self.number);
+            // A mapping that is closed during the first check shows in the second.
+            state.is_changed = self.watch.has_changed_opened(&state, self.number)
+                || self.watch.has_changed(&mut state);
         }
         state.user_count > 1 && state.is_changed
     }
@@ -194,16 +204,9 @@ impl Drop for SharedUse {
 struct WatchedFile {
     path: PathBuf,
     metadata: Metadata,
-    /// Set on tmpfs, where a write through a mapping may change no time.
-    content: Option<FileId>,
 }
 
 impl WatchedFile {
-    fn of(path: &Path, metadata: &Metadata, is_in_memory: bool) -> WatchedFile {
-        let content = is_in_memory.then(|| client::local_id(path).ok()).flatten();
-        WatchedFile { path: path.to_owned(), metadata: metadata.clone(), content }
-    }
-
     /// Judges it after it was open for writing.
     fn differs(&self) -> bool {
         let Ok(now) = self.path.symlink_metadata() else { return true };
@@ -211,9 +214,7 @@ impl WatchedFile {
         // A program may set the time of its write back, but not that of the inode.
         let has_hidden_write = (now.ctime(), now.ctime_nsec()) != (old.ctime(), old.ctime_nsec())
             && (now.mode(), now.nlink()) == (old.mode(), old.nlink());
-        version(&now) != version(old)
-            || has_hidden_write
-            || self.content.is_some_and(|old| client::local_id(&self.path).ok() != Some(old))
+        version(&now) != version(old) || has_hidden_write
     }
 }
 
@@ -363,6 +364,27 @@ subprocess.Popen(["sleep", "2"], stdin=file, stdout=subprocess.DEVNULL, stderr=s
             assert!(!uses[0].is_disturbed());
             run(script);
             assert!(uses[0].is_disturbed(), "{script}");
+        }
+    }
+
+    #[test]
+    fn a_write_through_a_mapping_on_tmpfs_is_noticed_while_that_is_open_and_without_a_watch() {
+        // A page that was read first takes the write without a new time.
+        let write = "import mmap, subprocess; file = open('file', 'r+b'); mapping = mmap.mmap(file.fileno(), 0)
+mapping[:] = mapping[:].upper()";
+        let keep_open = "subprocess.Popen(['sleep', '2'], stdin=file, stdout=-3, stderr=-3)";
+        for (events, ending) in [(FileEvents::open(), keep_open), (FileEvents::with_limit(0), "")] {
+            for (text, is_changed) in [("NEW", false), ("old", true)] {
+                let place = tempfile::tempdir_in("/dev/shm").unwrap();
+                fs::write(place.path().join("file"), text).unwrap();
+                let watch = ChangeWatch::start(vec![place.path().into()], &events, Clock::start());
+                let watch = Arc::new(watch);
+                let uses = [watch.begin_use().unwrap(), watch.begin_use().unwrap()];
+                let mut python = Command::new("python3");
+                python.args(["-c", &format!("{write}; {ending}")]).current_dir(&place);
+                assert!(python.status().unwrap().success());
+                assert_eq!(uses[0].is_disturbed(), is_changed, "{text} {ending}");
+            }
         }
     }
 
