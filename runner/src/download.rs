@@ -283,7 +283,7 @@ impl Download {
         }
         let path = self.local_path(&in_tree)?;
         let parent = path.parent().unwrap_or(path);
-        let _open = self.open_around(path, report, origin)?;
+        let open = self.open_around(path, report, origin)?;
         if output.kind == OutputKind::Folder {
             return self.make_folders(path).map(|()| Arrival::Plain);
         }
@@ -320,7 +320,10 @@ impl Download {
                 return Err(Obstacle::Refused("it was deleted here meanwhile".into()));
             }
             _ if stays => arrived = path.to_owned(),
-            _ => self.client.get_output(output, &arrived, &mut |_| {})?,
+            _ => {
+                let download = || self.client.get_output(output, &arrived, &mut |_| {});
+                open.as_ref().map_or_else(download, |open| open.closed_during(download))?;
+            }
         }
         let mut is_appended =
             !keeps_content && client::output_length(output) > 0 && self.appends.may_reach(path);

@@ -21,9 +21,23 @@ pub(super) struct OpenFolder {
     mode: u32,
 }
 
+impl OpenFolder {
+    /// Closes it for the time of a download, so that a kill does not leave it open.
+    pub(super) fn closed_during<T>(&self, download: impl FnOnce() -> T) -> T {
+        self.set_mode(self.mode);
+        let result = download();
+        self.set_mode(self.mode | OWNER_WRITES);
+        result
+    }
+
+    fn set_mode(&self, mode: u32) {
+        _ = fs::set_permissions(&self.path, Permissions::from_mode(mode));
+    }
+}
+
 impl Drop for OpenFolder {
     fn drop(&mut self) {
-        _ = fs::set_permissions(&self.path, Permissions::from_mode(self.mode));
+        self.set_mode(self.mode);
     }
 }
 

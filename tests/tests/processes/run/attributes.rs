@@ -144,6 +144,19 @@ fn a_task_writes_into_a_read_only_folder_that_it_opens_for_a_moment() {
 }
 
 #[test]
+fn a_kill_during_a_download_leaves_a_read_only_folder_closed() {
+    prints(
+        "auto",
+        r#"mkdir -m 555 closed; work='chmod u+w {}; head -c 100M /dev/urandom >{}/large; chmod u-w {}'
+        remuda run $WHERE "$work" ::: closed &
+        until compgen -G 'closed/.remuda-*/.remuda-*' >/dev/null || test -e closed/large; do kill -0 $!; done
+        kill -KILL $! || :; wait; stat -c %a closed
+        run --resume "$work" ::: closed; ls -A closed; stat -c %a closed; chmod u+w closed"#,
+        "555\nlarge\n555\n",
+    );
+}
+
+#[test]
 fn a_read_only_folder_stops_a_task_of_root_unless_a_task_has_made_it() {
     if !has(Need::Root) {
         return;
