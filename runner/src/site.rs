@@ -402,10 +402,11 @@ fn mirrored(
         }
         download.appends.add_command(&command);
     }
+    let allowed_gaps = AllowedGaps::of(&flags.allow_missing, folder);
     Ok(Kind::Mirrored {
-        upload: Upload::new(selection, cluster_name).into(),
+        upload: Upload::new(selection, cluster_name, &allowed_gaps).into(),
         download: download.into(),
-        allowed_gaps: AllowedGaps::of(&flags.allow_missing, folder),
+        allowed_gaps,
     })
 }
 

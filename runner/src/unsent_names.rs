@@ -15,7 +15,7 @@ use crate::selection::{PYTHON_CACHE, Selection, is_venv};
 use crate::sqlite;
 
 /// Each name costs each task a system call, so a folder with more gives only the likely ones.
-const MOST_NAMES: usize = 10_000;
+const MOST_NAMES: usize = 100_000;
 
 /// The endings of the settings that programs look for in the folders above the current one.
 const SETTINGS: [&str; 6] = ["cfg", "ini", "json", "toml", "yaml", "yml"];
@@ -29,33 +29,48 @@ pub(crate) struct UnsentNames {
     mentions: OnceCell<Mentions>,
 }
 
+#[derive(Default)]
+pub(crate) struct NameList {
+    /// The content of [`proto::mirror::UNSENT_LIST`].
+    pub(crate) bytes: Vec<u8>,
+    /// The folders with so many names that it lacks some.
+    pub(crate) crowded: BTreeSet<PathBuf>,
+}
+
 impl UnsentNames {
-    /// Returns the content of [`proto::mirror::UNSENT_LIST`].
-    pub(crate) fn list(&self, selection: &Selection) -> Vec<u8> {
+    pub(crate) fn list(&self, selection: &Selection) -> NameList {
+        let mut list = NameList::default();
         let mut paths = BTreeSet::from_iter(selection.passed_over().map(Path::to_owned));
         let folders = selection.entries.iter().filter(|(_, entry)| entry.is_dir());
         for folder in folders.map(|(path, _)| &**path).chain([Path::new("/")]) {
             if !selection.brings_all_of(folder) {
-                paths.extend(self.of_folder(folder, selection));
+                paths.extend(self.of_folder(folder, selection, &mut list.crowded));
             }
         }
-        let mut list = Vec::new();
         for path in paths.iter().filter(|path| !is_cache(path)) {
             let from_root = &path.as_os_str().as_bytes()[1..];
-            if ((list.len() + from_root.len()) as u64) < UNSENT_LIST_BYTES {
-                list.extend(from_root);
-                list.push(0);
+            if ((list.bytes.len() + from_root.len()) as u64) < UNSENT_LIST_BYTES {
+                list.bytes.extend(from_root);
+                list.bytes.push(0);
+            } else {
+                list.crowded.extend(path.parent().map(Path::to_owned));
             }
         }
         list
     }
 
-    fn of_folder(&self, folder: &Path, selection: &Selection) -> Vec<PathBuf> {
+    fn of_folder(
+        &self,
+        folder: &Path,
+        selection: &Selection,
+        crowded: &mut BTreeSet<PathBuf>,
+    ) -> Vec<PathBuf> {
         let entries = fs::read_dir(folder).into_iter().flatten().flatten();
         let paths = entries.map(|entry| entry.path());
         let (sent, mut unsent): (Vec<_>, Vec<_>) =
             paths.partition(|path| selection.entries.contains_key(path));
         let is_large = unsent.len() > MOST_NAMES;
+        crowded.extend(is_large.then(|| folder.to_owned()));
         // The names of the documents in a home folder are private.
         if is_large || selection.holds_home(folder) {
             let mentions = self.mentions.get_or_init(|| Mentions::of(selection));

@@ -19,6 +19,7 @@ use terminal::failure::{Context, Failure};
 use terminal::output;
 use terminal::output::progress::Progress;
 
+use crate::allowed_gaps::AllowedGaps;
 use crate::named::Named;
 use crate::paths::{is_of_worker, relative};
 use crate::selection::Selection;
@@ -27,7 +28,8 @@ use crate::unsent_names::UnsentNames;
 pub(crate) struct Upload {
     cluster_name: String,
     pub(crate) selection: Selection,
-    unsent_names: UnsentNames,
+    /// `None` if the user has said that tasks need no unsent file.
+    unsent_names: Option<UnsentNames>,
     files: BTreeMap<PathBuf, Node>,
     tree: Option<FileId>,
     /// True if a pipe has brought items since the folder was read. Their maker may have changed it.
@@ -47,11 +49,15 @@ pub(crate) struct NewTree {
 }
 
 impl Upload {
-    pub(crate) fn new(selection: Selection, cluster_name: &str) -> Upload {
+    pub(crate) fn new(
+        selection: Selection,
+        cluster_name: &str,
+        allowed_gaps: &AllowedGaps,
+    ) -> Upload {
         Upload {
             cluster_name: cluster_name.to_owned(),
             selection,
-            unsent_names: UnsentNames::default(),
+            unsent_names: (!allowed_gaps.has_all).then(UnsentNames::default),
             files: BTreeMap::new(),
             tree: None,
             is_stale: false,
@@ -128,10 +134,11 @@ impl Upload {
         if self.tree.is_none() {
             let files = if paths.len() == 1 { "file" } else { "files" };
             let size = format_bytes(self.selection.byte_count);
+            let names = if self.unsent_names.is_some() { " and the names around them" } else { "" };
             output::note(
                 Code::Sending,
                 &format!(
-                    "sending {} {files} ({size}) and the names around them to the cluster {}, whose members can read them",
+                    "sending {} {files} ({size}){names} to the cluster {}, whose members can read them",
                     paths.len(),
                     self.cluster_name
                 ),
@@ -163,11 +170,29 @@ impl Upload {
             }),
         );
         self.files.extend(paths.into_iter().map(Path::to_owned).zip(nodes));
-        let list = self.unsent_names.list(&self.selection);
+        let list = self.list_of_unsent();
         let length = list.len() as u64;
         let list = Node::File { file: client.put_bytes(list).or_fail()?, length };
         let tree = client.put_folder(&self.root(list)?).or_fail()?.file;
         Ok(*self.tree.insert(tree))
+    }
+
+    /// Returns the content of [`UNSENT_LIST`], and names the folders of which it lacks a part.
+    fn list_of_unsent(&mut self) -> Vec<u8> {
+        let Some(names) = &self.unsent_names else { return Vec::new() };
+        let list = names.list(&self.selection);
+        let crowded = list.crowded.iter().map(|path| relative(path, &self.selection.folder));
+        let mut crowded = Vec::from_iter(crowded.map(|path| format!("{path:?}")));
+        crowded.retain(|folder| self.noted.insert(folder.clone()));
+        if !crowded.is_empty() {
+            let text = format!(
+                "there are too many unsent files in {} to tell whether a task has missed one; --include \
+                 sends such files, and --allow-missing '*' says that none is needed",
+                first_few(crowded)
+            );
+            output::note(Code::MissedFiles, &text);
+        }
+        list.bytes
     }
 
     fn root(&self, unsent_list: Node) -> Result<Folder, Failure> {

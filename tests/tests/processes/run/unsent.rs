@@ -137,6 +137,21 @@ fn the_names_in_a_home_folder_stay_here_unless_a_task_is_likely_to_need_them() {
 }
 
 #[test]
+fn each_name_of_a_large_folder_is_watched_or_the_run_says_that_it_is_not() {
+    prints(
+        "auto",
+        &format!(
+            r#"{TRY}mkdir ../data; fill() {{ (cd ../data; seq "$@" | xargs touch); }}
+            echo 'test -e ../data/$((${{1##*/}} + 41)); :' >work
+            fill 10100; try sh work ::: ../data/1
+            fill 100100; try sh work ::: ../data/1; grep -c 'too many unsent files in "../data"' ../said
+            try --allow-missing '*' sh work ::: ../data/1; grep -c 'too many\|names' ../said || :"#
+        ),
+        "../data/42\nworks\n1\nworks\n0\n",
+    );
+}
+
+#[test]
 fn a_listing_above_this_folder_or_beside_a_script_counts_until_it_is_allowed() {
     prints_on_both_workers(
         r#"mkdir ../tools; touch ../a.csv ../tools/a.csv; echo 'ls .. >made' >list
