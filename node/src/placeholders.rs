@@ -192,7 +192,7 @@ pub fn slots(words: &[String], position: usize) -> Vec<Slot<'_>> {
         let place = match &reader {
             Some(Reader::Shell) => Place::after(&word.as_bytes()[..range.start]),
             Some(Reader::Other(program)) => {
-                Place { layers: Vec::new(), interpreter: Some(program.clone()) }
+                Place::in_code_of(program.clone(), &before, &word.as_bytes()[..range.start])
             }
             None => Place::default(),
         };

@@ -5,8 +5,10 @@
 
 mod and_lists;
 mod file_words;
+mod readers;
 
 pub use self::and_lists::with_checked_lists;
+pub use self::readers::{Reader, reader_after, reader_of};
 
 const WILDCARDS: &[u8] = b"*?[";
 
@@ -30,13 +32,8 @@ pub struct Place {
     pub layers: Vec<Quoting>,
     /// Another program that then reads it as code.
     pub interpreter: Option<String>,
-}
-
-/// A program that takes a word as code.
-#[derive(Debug)]
-pub enum Reader {
-    Shell,
-    Other(String),
+    /// True if that program splits a value at its blanks, and expands its wildcards.
+    pub is_split: bool,
 }
 
 impl Place {
@@ -223,72 +220,6 @@ fn in_single_quotes(value: &[u8]) -> Vec<u8> {
     Vec::from_iter(value.split(|byte| *byte == b'\'')).join(&b"'\\''"[..])
 }
 
-/// Returns the program that reads a word as code, which may have the form `--option=code`.
-pub fn reader_of(word: &[u8], before: &[Vec<u8>]) -> Option<Reader> {
-    match word.iter().position(|byte| *byte == b'=').filter(|_| word.starts_with(b"--")) {
-        Some(end) => reader_after(&[before, &[word[..end].to_vec()]].concat()),
-        None => reader_after(before),
-    }
-}
-
-/// Returns the program that reads the word after these as code.
-pub fn reader_after(words: &[impl AsRef<[u8]>]) -> Option<Reader> {
-    let words = Vec::from_iter(words.iter().map(|word| String::from_utf8_lossy(word.as_ref())));
-    let mut reader = None;
-    for (position, word) in words.iter().enumerate() {
-        let name = word
-            .rsplit('/')
-            .next()?
-            .trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
-        let rest = &words[position + 1..];
-        let is_short = |word: &str| word.starts_with(['-', '+']) && !word.starts_with("--");
-        let follows = |letters: &[char]| {
-            rest.last().is_some_and(|flag| is_short(flag) && flag.ends_with(letters))
-        };
-        let has_option = |name: &str| rest.last().is_some_and(|flag| flag == name);
-        // `with_value` are the flags that take the next word.
-        let has_only_flags = |with_value: &[char]| {
-            let mut pairs = words[position..].windows(2);
-            !follows(with_value)
-                && pairs.all(|pair| {
-                    pair[1].starts_with(['-', '+'])
-                        || is_short(&pair[0]) && pair[0].ends_with(with_value)
-                })
-        };
-        let is_code = match name {
-            _ if is_shell(name) => {
-                has_only_flags(&['o', 'O'])
-                    && rest.iter().any(|flag| is_short(flag) && flag.contains('c'))
-            }
-            "python" | "pypy" => follows(&['c']),
-            "script" if word.starts_with("./") => false,
-            // The flag is that of the shell which it starts.
-            "flock" if rest.iter().any(|word| is_shell(word)) => false,
-            "fish" | "csh" | "tcsh" | "su" | "runuser" | "flock" | "script" | "psql" => {
-                follows(&['c']) || has_option("--command")
-            }
-            "nix-shell" => has_option("--run") || has_option("--command"),
-            "sbatch" => has_option("--wrap"),
-            "env" => follows(&['S']) && rest.iter().all(|word| is_short(word)),
-            "perl" | "ruby" | "node" | "Rscript" | "R" | "julia" | "lua" | "mysql" | "gnuplot" => {
-                follows(&['e', 'E'])
-            }
-            "php" => follows(&['r']),
-            "awk" | "gawk" | "mawk" => has_only_flags(&['v', 'F']),
-            "sed" => has_only_flags(&[]) && !follows(&['f']) || follows(&['e']),
-            "ssh" | "sqlite" => !rest.is_empty(),
-            "eval" | "trap" | "sg" | "watch" | "tmux" => position == 0,
-            _ => false,
-        };
-        match is_code {
-            true if is_shell(name) => reader = Some(Reader::Shell),
-            true => return Some(Reader::Other(name.to_owned())),
-            false => {}
-        }
-    }
-    reader
-}
-
 /// Reads shell text. Each method consumes one construct, or fails with the place at which the text ends.
 struct Scanner<'a> {
     rest: &'a [u8],
@@ -338,7 +269,7 @@ impl Words {
         let open = self.open.as_deref().unwrap_or_default();
         match reader_of(open, &self.whole).filter(|_| !self.is_redirected) {
             Some(Reader::Shell) => Place::after(open).inside(quoting),
-            Some(Reader::Other(name)) => Place { interpreter: Some(name), ..Place::of(quoting) },
+            Some(Reader::Other(name)) => Place::in_code_of(name, &self.whole, open).inside(quoting),
             None => Place::of(quoting),
         }
     }

@@ -131,14 +131,18 @@ impl Template {
         let Surroundings { has_groups, changes_folder, .. } = *around;
         let of = |words, form| Template { words, form, has_groups, changes_folder };
         match typed {
-            [] => return Ok(of(vec![Word::argument(b"{}", None, around)?], Form::Text)),
+            [] => return Ok(of(vec![Word::argument(b"{}", around)?], Form::Text)),
             [text] => return Ok(of(vec![Word::code(text, around)?], Form::Text)),
             _ => habits::refuse_operators(typed)?,
         }
         let mut words = Vec::new();
         for (position, text) in typed.iter().enumerate() {
             words.push(match shell::reader_of(text, &typed[..position]) {
-                Some(Reader::Other(name)) => Word::argument(text, Some(&name), around)?,
+                Some(Reader::Other(name)) => {
+                    let place_after =
+                        |open: &[u8]| Place::in_code_of(name.clone(), &typed[..position], open);
+                    Word::argument_at(text, &place_after, around)?
+                }
                 // With `sh -c {}`, the user says that the items are code.
                 Some(Reader::Shell)
                     if braces_at(text).is_none_or(|inner| {
@@ -147,7 +151,7 @@ impl Template {
                 {
                     Word::code(text, around)?
                 }
-                _ => Word::argument(text, None, around)?,
+                _ => Word::argument(text, around)?,
             });
         }
         let program = &typed[0];
@@ -211,13 +215,16 @@ impl Template {
 }
 
 impl Word {
-    fn argument(
+    fn argument(text: &[u8], around: &Surroundings<'_>) -> Result<Word, Failure> {
+        Word::argument_at(text, &|_| Place::default(), around)
+    }
+
+    fn argument_at(
         text: &[u8],
-        interpreter: Option<&str>,
+        place_after: &dyn Fn(&[u8]) -> Place,
         around: &Surroundings<'_>,
     ) -> Result<Word, Failure> {
-        let place = Place { layers: Vec::new(), interpreter: interpreter.map(str::to_owned) };
-        let slots = take_slots(&mut text.to_vec(), &|_| place.clone(), around.offer)?;
+        let slots = take_slots(&mut text.to_vec(), place_after, around.offer)?;
         Ok(Word::Argument(Chunk::of(text, 0..text.len(), &slots)))
     }
 
@@ -226,13 +233,22 @@ impl Word {
         let mut slots = take_slots(&mut masked, &Place::after, around.offer)?;
         for slot in &mut slots {
             slot.meets_arithmetic = shell::has_arithmetic(text);
-            if shell::pipes_into_shell(&text[slot.range.end..]) {
-                slot.place.interpreter = Some("the shell after the pipe".to_owned());
-            } else if shell::feeds_shell(&text[..slot.range.start]) {
-                slot.place.interpreter = Some("the shell that reads this text".to_owned());
-            } else if shell::evaluates_variable(&text[slot.range.end..]) {
-                slot.place.interpreter.get_or_insert_with(|| "the later eval or shell".to_owned());
-            }
+            let before = &text[..slot.range.start];
+            let after = &text[slot.range.end..];
+            let further_shell = if shell::pipes_into_shell(after) {
+                "the shell after the pipe"
+            } else if shell::feeds_shell(before) {
+                "the shell that reads this text"
+            } else if shell::evaluates_variable(after) && slot.place.interpreter.is_none() {
+                "the later eval or shell"
+            } else {
+                continue;
+            };
+            slot.place.interpreter = Some(further_shell.to_owned());
+            // Behind these, the value has quotes for that shell, or is meant as its code.
+            slot.place.is_split = !["'", "\"", "echo ", "<<<", "<<< "]
+                .iter()
+                .any(|it| before.ends_with(it.as_bytes()));
         }
         let mut chunks = Vec::new();
         let mut start = 0;
@@ -321,7 +337,7 @@ impl Filling<'_> {
             let values =
                 slot.placeholder.values(item, self.items, &self.task_number, slot.follows_name);
             if let Some(name) = &slot.place.interpreter
-                && let Some(value) = values.iter().find(|value| could_harm(value))
+                && let Some(value) = values.iter().find(|value| could_harm(value, &slot.place))
             {
                 let value = String::from_utf8_lossy(value);
                 self.warning = Some(format!(
@@ -392,8 +408,9 @@ fn quoted_argument(value: &[u8], may_have_marks: bool) -> Vec<u8> {
     quoted.join(format!(r#""${START_VARIABLE}/""#).as_bytes())
 }
 
-fn could_harm(value: &[u8]) -> bool {
-    value.iter().any(|byte| b"'\"`\\$;|&<>(){}\n".contains(byte))
+fn could_harm(value: &[u8], place: &Place) -> bool {
+    let has_any = |signs: &[u8]| value.iter().any(|byte| signs.contains(byte));
+    has_any(b"'\"`\\$;|&<>(){}\n") || place.is_split && has_any(b" \t*?[")
 }
 
 /// Finds the placeholders in a text, and overwrites them with letters.

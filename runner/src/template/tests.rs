@@ -204,3 +204,40 @@ fn each_way_into_a_further_shell_warns_of_a_harmful_value() {
         assert_eq!(filled(&[text], &[b"a;b"]).unwrap().warning, None, "{text}");
     }
 }
+
+#[test]
+fn a_blank_or_wildcard_warns_only_where_a_further_shell_would_split_or_expand_it() {
+    let cases: [(&[&str], bool); 13] = [
+        (&["ssh", "host", "rm", "-f", "{}"], true),
+        (&["ssh -t host rm {}"], true),
+        (&["su", "-c", "rm {}"], true),
+        (&["eval rm {}"], true),
+        (&["sbatch --wrap='rm {}'"], true),
+        (&["echo rm {} | sh"], true),
+        (&["f={}; eval rm $f"], true),
+        (&["ssh", "host", "rm '{}'"], false),
+        (&["ssh", "host", "{}"], false),
+        (&["su -c {}"], false),
+        (&["echo {} | sh"], false),
+        (&["echo \"rm '{}'\" | sh"], false),
+        (&["python3", "-c", "print('{}')"], false),
+    ];
+    for (typed, warns) in cases {
+        for value in [&b"a b"[..], b"a*"] {
+            assert_eq!(filled(typed, &[value]).unwrap().warning.is_some(), warns, "{typed:?}");
+        }
+    }
+}
+
+#[test]
+fn a_value_stays_one_word_behind_flock() {
+    let cases: [&[&str]; 4] = [
+        &["flock", "-s", "/", "-c", "printf %s, {}"],
+        &["flock -s -w 9 / --command 'printf %s, {}'"],
+        &["flock", "-s", "/", "sh", "-c", "printf %s, {}"],
+        &["flock -s / python3 -c 'import sys; print(sys.argv[1], end=\",\")' {}"],
+    ];
+    for typed in cases {
+        assert_eq!(printed(typed, &[b"a b;*"]), "a b;*,", "{typed:?}");
+    }
+}
