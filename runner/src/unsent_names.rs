@@ -71,8 +71,11 @@ impl UnsentNames {
             paths.partition(|path| selection.entries.contains_key(path));
         let is_large = unsent.len() > MOST_NAMES;
         crowded.extend(is_large.then(|| folder.to_owned()));
-        // The names of the documents in a home folder are private.
-        if is_large || selection.holds_home(folder) {
+        // The names of the documents in a home folder are private, unless it holds files to work on.
+        let is_item = |path: &PathBuf| {
+            !selection.entries[path].is_dir() && !path.file_name().is_some_and(is_hidden)
+        };
+        if is_large || selection.holds_home(folder) && !sent.iter().any(is_item) {
             let mentions = self.mentions.get_or_init(|| Mentions::of(selection));
             let stems = HashSet::<&[u8]>::from_iter(sent.iter().filter_map(|path| stem_of(path)));
             unsent.retain(|path| {

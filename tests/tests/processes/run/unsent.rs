@@ -128,11 +128,11 @@ fn the_names_in_a_home_folder_stay_here_unless_a_task_is_likely_to_need_them() {
     prints(
         "auto",
         r#"mkdir -p home/project; cd home/project; home=${PWD%/*}
-        touch ../{diary,.style,data,genome.fa,genome.dict,a.toml,linked} .env; mkdir ../run1; ln -s ../linked in
+        touch ../{diary,.style,data,genome.fa,a.toml,linked} .env; mkdir ../run1; ln -s ../linked in
         echo 'DATA = "../data"' >config.py
         echo 'tr "\0" "\n" <$REMUDA_INPUTS/.workdir/.remuda-unsent' >list
-        HOME=$home run bash list ::: ../genome.fa | sed -n "s|^${home#/}/||p" | xargs"#,
-        ".style a.toml data genome.dict linked project/.env run1\n",
+        for item in 1 ../genome.fa; do HOME=$home run bash list ::: $item | sed -n "s|^${home#/}/||p" | xargs; done"#,
+        ".style a.toml data linked project/.env run1\n.style a.toml data diary linked project/.env run1\n",
     );
 }
 
