@@ -5,6 +5,7 @@
 
 mod folders;
 mod links;
+pub(crate) mod open_folder;
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsStr;
@@ -283,7 +284,7 @@ impl Download {
         }
         let path = self.local_path(&in_tree)?;
         let parent = path.parent().unwrap_or(path);
-        let open = self.open_around(path, report, origin)?;
+        let _open = self.open_around(path, report, origin)?;
         if output.kind == OutputKind::Folder {
             return self.make_folders(path).map(|()| Arrival::Plain);
         }
@@ -320,10 +321,7 @@ impl Download {
                 return Err(Obstacle::Refused("it was deleted here meanwhile".into()));
             }
             _ if stays => arrived = path.to_owned(),
-            _ => {
-                let download = || self.client.get_output(output, &arrived, &mut |_| {});
-                open.as_ref().map_or_else(download, |open| open.closed_during(download))?;
-            }
+            _ => self.client.get_output(output, &arrived, &mut |_| {})?,
         }
         let mut is_appended =
             !keeps_content && client::output_length(output) > 0 && self.appends.may_reach(path);
@@ -331,7 +329,7 @@ impl Download {
         // A download can take long, so this look comes after it.
         let found = path.symlink_metadata().ok();
         if let Some(found) = &found {
-            refuse_to_replace(path, found, sent.as_ref(), Some(&new).filter(|_| !is_appended))?;
+            refuse_to_replace(path, found, sent.as_ref(), &new, is_appended)?;
             let is_longer =
                 found.is_file() && output.kind == OutputKind::File && continues(&arrived, path)?;
             is_appended |= is_longer;
@@ -452,21 +450,24 @@ fn is_cache(output: &Output) -> bool {
     Path::new(OsStr::from_bytes(&output.name)).iter().any(|part| part == PYTHON_CACHE)
 }
 
-/// Fails unless what lies at a path may go. `harmless` is a content whose replacement loses nothing.
+/// Fails unless what lies at a path may go. An equal file loses nothing, unless the task has appended to it.
 fn refuse_to_replace(
     path: &Path,
     found: &fs::Metadata,
     sent: Option<&Sent>,
-    harmless: Option<&Content>,
+    new: &Content,
+    is_appended: bool,
 ) -> Result<(), Obstacle> {
     let now = content_of(path, found)?;
     let is_as_sent =
         sent.is_some_and(|sent| sent.content == now || is_link_as_sent(path, &now, &sent.content));
     // Otherwise the task has met the same protection, and has got past it.
     let was_open_to_task = sent.is_some_and(|sent| sent.mode & 0o200 != 0);
-    let why = if now == Content::Other || !is_as_sent && harmless != Some(&now) {
+    let why = if now == Content::Other || !is_as_sent && (is_appended || now != *new) {
         if found.is_dir() {
             "it is a folder here, and a run deletes none"
+        } else if now == *new {
+            "it has the task's content already, but another task may have appended the same"
         } else if sent.is_some() {
             CHANGED
         } else {

@@ -3,6 +3,7 @@
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
+use crate::download::open_folder;
 use crate::event_loop::EventLoop;
 use crate::flags::Run;
 use crate::items::{self, Grouping, Sources};
@@ -54,6 +55,7 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
         tasks.naming = has_mirror.then(|| Naming { folder, ..Naming::default() });
         return print_commands(tasks);
     }
+    open_folder::close_left();
     overlap::await_earlier_tasks(&journals, flags)?;
     let site = Site::open(flags, &folder)?;
     tasks.slot_count = site.slot_count;

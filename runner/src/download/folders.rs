@@ -9,37 +9,9 @@ use node::files::set_time;
 use proto::mirror::{ADDED_FOLDER_MODE, MirrorReport};
 use proto::tree::ModificationTime;
 
+use super::open_folder::{OWNER_WRITES, OpenFolder};
 use super::{Download, OTHER_MODE, Obstacle, Origin};
 use crate::paths::without_dots;
-
-/// The permission with which its owner writes into a folder.
-const OWNER_WRITES: u32 = 0o200;
-
-/// A read-only folder that can be written until this value is dropped.
-pub(super) struct OpenFolder {
-    path: PathBuf,
-    mode: u32,
-}
-
-impl OpenFolder {
-    /// Closes it for the time of a download, so that a kill does not leave it open.
-    pub(super) fn closed_during<T>(&self, download: impl FnOnce() -> T) -> T {
-        self.set_mode(self.mode);
-        let result = download();
-        self.set_mode(self.mode | OWNER_WRITES);
-        result
-    }
-
-    fn set_mode(&self, mode: u32) {
-        _ = fs::set_permissions(&self.path, Permissions::from_mode(mode));
-    }
-}
-
-impl Drop for OpenFolder {
-    fn drop(&mut self) {
-        self.set_mode(self.mode);
-    }
-}
 
 impl Download {
     /// Opens the nearest folder above a path if it is read-only, and a task has made it so, or the task has
@@ -59,7 +31,7 @@ impl Download {
                 _ => break,
             }
         }
-        let Some((path, mode)) = nearest.filter(|(_, mode)| mode & OWNER_WRITES == 0) else {
+        let Some((path, _)) = nearest.filter(|(_, mode)| mode & OWNER_WRITES == 0) else {
             return Ok(None);
         };
         let in_tree = without_dots(&self.folder.join(&path));
@@ -71,9 +43,8 @@ impl Download {
             || sent.is_none() && new_mode.is_some_and(is_closed);
         let is_opened_by_task = sent.is_some_and(|sent| is_closed(sent.mode))
             && (!report.has_written_as_root || new_mode.is_some_and(|mode| !is_closed(mode)));
-        let is_opened = (is_closed_by_task || is_opened_by_task)
-            && fs::set_permissions(&path, Permissions::from_mode(mode | OWNER_WRITES)).is_ok();
-        Ok(is_opened.then(|| OpenFolder { path, mode }))
+        // If it stays closed, the write reports that.
+        Ok((is_closed_by_task || is_opened_by_task).then(|| OpenFolder::open(&path).ok()).flatten())
     }
 
     /// Follows the writing of the files, which changes the times. Returns the obstacles by their names.

@@ -144,15 +144,15 @@ fn a_task_writes_into_a_read_only_folder_that_it_opens_for_a_moment() {
 }
 
 #[test]
-fn a_kill_during_a_download_leaves_a_read_only_folder_closed() {
+fn the_next_run_closes_a_read_only_folder_that_a_killed_one_has_left_open() {
     prints(
         "auto",
         r#"mkdir -m 555 closed; work='chmod u+w {}; head -c 100M /dev/urandom >{}/large; chmod u-w {}'
         remuda run $WHERE "$work" ::: closed &
         until compgen -G 'closed/.remuda-*/.remuda-*' >/dev/null || test -e closed/large; do kill -0 $!; done
-        kill -KILL $! || :; wait; stat -c %a closed
+        kill -KILL $! || :; wait
         run --resume "$work" ::: closed; ls -A closed; stat -c %a closed; chmod u+w closed"#,
-        "555\nlarge\n555\n",
+        "large\n555\n",
     );
 }
 
