@@ -223,6 +223,7 @@ impl<'a> EventLoop<'a> {
             }
             self.site.recount_slots(self.clock.now());
             let batch = intake.take(self.room(&intake));
+            self.site.expect_items(intake.has_unread_items());
             match self.flags.halt {
                 // The end of a job is known at once, and that of one of its tasks within two seconds.
                 Some(_) => batch.into_iter().try_for_each(|task| self.submit(vec![task]))?,

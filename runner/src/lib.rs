@@ -42,6 +42,7 @@ mod tally;
 mod tasks;
 mod template;
 mod unsent_names;
+mod unsent_variables;
 mod upload;
 
 pub use crate::flags::Run;

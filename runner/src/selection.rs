@@ -49,6 +49,8 @@ pub(crate) struct Selection {
     unnamed: BTreeSet<PathBuf>,
     /// The entries that [`must_stay`].
     kept: BTreeSet<PathBuf>,
+    /// The links through which named paths lead. Workers watch what tasks miss behind them.
+    passed_links: BTreeSet<PathBuf>,
 }
 
 /// Returns true for the file into which this process prints.
@@ -73,6 +75,7 @@ impl Selection {
             included: Vec::new(),
             unnamed: BTreeSet::new(),
             kept: BTreeSet::new(),
+            passed_links: BTreeSet::new(),
         };
         if selection.follow(Path::new("/"), folder, LINKS)?.is_none() {
             return Err(Failure::usage(format!(
@@ -141,14 +144,7 @@ impl Selection {
             );
         } else if real.is_dir() {
             self.walk(&real)?;
-            // A copy or an archive of that folder would lack them.
-            let inside =
-                self.unnamed.range(real.clone()..).take_while(|path| path.starts_with(&real));
-            let missing = inside
-                .filter(|path| !self.entries.contains_key(*path) && !path.ends_with(PYTHON_CACHE));
-            self.left_out.extend(
-                missing.map(|path| format!("{:?} (needs --include)", relative(path, &folder))),
-            );
+            self.note_unnamed(&real, |_| true);
         } else {
             for log in sqlite::logs_of(&real) {
                 if log.is_file() && sqlite::is_database(&real) {
@@ -157,6 +153,24 @@ impl Selection {
             }
         }
         Ok(())
+    }
+
+    /// Leaves out the entries of the current folder itself, which nearly every project has.
+    pub(crate) fn note_unnamed_in_subfolders(&mut self) {
+        let folder = self.folder.clone();
+        self.note_unnamed(&folder, |path| path.parent() != Some(&folder));
+    }
+
+    /// Notes the hidden entries and venvs that a copy or an archive of a folder would lack.
+    fn note_unnamed(&mut self, folder: &Path, matters: impl Fn(&Path) -> bool) {
+        let inside =
+            self.unnamed.range(folder.to_owned()..).take_while(|path| path.starts_with(folder));
+        let missing = inside.filter(|path| {
+            matters(path) && !self.entries.contains_key(*path) && !path.ends_with(PYTHON_CACHE)
+        });
+        self.left_out.extend(
+            missing.map(|path| format!("{:?} (needs --include)", relative(path, &self.folder))),
+        );
     }
 
     /// Returns true for a folder that `--include` brings as a whole.
@@ -196,7 +210,9 @@ impl Selection {
 
     /// Returns a reason for [`Selection::left_out`] if a path is a link that would lead to less on a worker.
     pub(crate) fn missing_target(&self, path: &Path) -> Option<String> {
-        self.entries.get(path).filter(|entry| entry.is_symlink())?;
+        self.entries
+            .get(path)
+            .filter(|entry| entry.is_symlink() && !self.passed_links.contains(path))?;
         let target = path.canonicalize().ok().filter(|target| !is_of_worker(target))?;
         // Such a link is only a way to the current folder.
         let is_way_here = !path.starts_with(&self.folder) && self.folder.starts_with(&target);
@@ -215,7 +231,9 @@ impl Selection {
         links_left: usize,
     ) -> Result<Option<PathBuf>, Failure> {
         let mut real = start.to_owned();
+        let mut last_link = None;
         for part in path.components() {
+            self.passed_links.extend(last_link.take());
             match part {
                 Component::CurDir => {}
                 Component::ParentDir => _ = real.pop(),
@@ -228,7 +246,10 @@ impl Selection {
                     let target = match fs::read_link(&inner) {
                         Err(_) => Some(inner),
                         Ok(target) if links_left == 0 || is_of_worker(&target) => None,
-                        Ok(target) => self.follow(&real, &target, links_left - 1)?,
+                        Ok(target) => {
+                            last_link = Some(inner);
+                            self.follow(&real, &target, links_left - 1)?
+                        }
                     };
                     let Some(target) = target else { return Ok(None) };
                     real = target;

@@ -33,8 +33,9 @@ use crate::paths::{is_hidden, relative, typed_path_of};
 use crate::patterns::matches_of;
 use crate::selection::Selection;
 use crate::tasks::{Naming, Task};
+use crate::unsent_variables::{UnsentVariables, runs_its_items};
 use crate::upload::{NewTree, Upload};
-use crate::{batch, functions, items, partial_folders, program};
+use crate::{batch, functions, items, partial_folders, program, scripts};
 
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(10);
 const RECOUNT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
@@ -189,6 +190,7 @@ impl<'a> Site<'a> {
         if has_mirror(flags) {
             program::refuse_absolute_search(flags, folder, &variables)?;
         }
+        UnsentVariables::beside(&variables, &flags.secret).refuse_in(&items::command_of(flags))?;
         if variables.iter().all(|(name, _)| name != "PWD") {
             variables.extend(typed_path_of(folder).map(|typed| ("PWD".to_owned(), typed.into())));
         }
@@ -254,6 +256,12 @@ impl<'a> Site<'a> {
         })
     }
 
+    /// Returns the variables that tasks lack, if each task has code of its own.
+    pub(crate) fn variables_for_items(&self) -> Option<UnsentVariables> {
+        (!self.is_local() && runs_its_items(&items::command_of(self.flags)))
+            .then(|| UnsentVariables::beside(&self.variables, &self.flags.secret))
+    }
+
     /// Returns what executes the tasks, if they write into the folder themselves.
     pub(crate) fn writer(&self) -> Option<Writer> {
         match &self.kind {
@@ -269,12 +277,19 @@ impl<'a> Site<'a> {
 
     /// Returns true if tasks need what a machine may lack.
     pub(crate) fn has_demands(&self) -> bool {
-        self.flags
-            .limits
-            .settings()
-            .words()
-            .iter()
-            .any(|(flag, _)| flag == "mem" || flag == "resource")
+        self.has_limit("mem") || self.has_limit("resource")
+    }
+
+    /// Returns true if the user has given the flag with this name.
+    pub(crate) fn has_limit(&self, name: &str) -> bool {
+        self.flags.limits.settings().words().iter().any(|(flag, _)| flag == name)
+    }
+
+    /// Says whether later jobs may send further files.
+    pub(crate) fn expect_items(&mut self, has_further: bool) {
+        if let Kind::Mirrored { upload, .. } = &mut self.kind {
+            upload.has_further_items = has_further;
+        }
     }
 
     /// Sends what these tasks must see of this machine, if they run in a mirror. Returns its tree.
@@ -414,6 +429,10 @@ fn selection_of(flags: &Run, folder: &Path) -> Result<Selection, Failure> {
     let mut selection = Selection::of(folder, flags.allow_large)?;
     selection.included = included(flags, folder).collect();
     selection.add_included()?;
+    // A script may compute the name of the folder that it copies.
+    if scripts::called_by(&items::command_of(flags)).iter().any(scripts::Code::copies_folders) {
+        selection.note_unnamed_in_subfolders();
+    }
     // A hidden path may be named only so that it comes back.
     let missing =
         flags.include.iter().zip(&selection.included).filter(|(_, Named { path, .. })| {

@@ -37,6 +37,8 @@ pub(crate) struct Tally {
     pub(crate) worker_paths: Cases,
     /// Those that have an absolute item as the relative path which their task got.
     pub(crate) respelled: Cases,
+    /// The items whose lost attempts may have left traces here.
+    pub(crate) restarted: Cases,
     pub(crate) gaps: AllGaps,
 }
 
@@ -95,6 +97,15 @@ impl Tally {
                 format!(
                     "several tasks wrote {names} with the same content, which is here once; \
                      tasks that append or count need a file each"
+                )
+            }),
+        );
+        output::notes(
+            Code::Overlap,
+            self.restarted.names().map(|names| {
+                format!(
+                    "the tasks for {names} started again after an outage, so what they print or \
+                     append may be here twice"
                 )
             }),
         );

@@ -21,6 +21,7 @@ use crate::named::{Named, escaped, is_path, name_item, named_in, named_in_task};
 use crate::patterns::shell_patterns;
 use crate::placeholder::{Field, Item};
 use crate::template::{Template, line_of};
+use crate::unsent_variables::UnsentVariables;
 
 /// A row of a job holds both a label and a command, and has the limit of an argument.
 const LABEL_BYTES: usize = 1_000;
@@ -79,6 +80,8 @@ pub(crate) struct Tasks {
     pub(crate) has_array: bool,
     /// True if this process has exported functions, which the workers lack.
     pub(crate) sends_functions: bool,
+    /// Set if the items are commands or scripts that run on a cluster.
+    pub(crate) unsent_variables: Option<UnsentVariables>,
     items: std::iter::Fuse<Items>,
     grouping: Grouping,
     /// The items that `-X` has read ahead, each with its bytes in a command.
@@ -113,6 +116,7 @@ impl Tasks {
             naming: None,
             has_array: false,
             sends_functions: false,
+            unsent_variables: None,
             items: items.fuse(),
             grouping,
             ahead: VecDeque::new(),
@@ -187,6 +191,12 @@ impl Tasks {
             Err(why) => task.refusal = Some(why),
             Ok(filled) if filled.byte_count() > COMMAND_BYTES => {
                 task.refusal = Some(format!("the command is longer than {COMMAND_BYTES} bytes"));
+            }
+            Ok(filled)
+                if let Some(variables) = &self.unsent_variables
+                    && let Err(failure) = variables.refuse_in(&filled.words) =>
+            {
+                task.refusal = Some(failure.text().to_owned());
             }
             Ok(filled) => {
                 output::notes(
@@ -278,8 +288,11 @@ impl Tasks {
     /// Returns how many of the next items make up a task whose output an earlier run has held back, with the
     /// done items among them. In any other order, its items run again.
     fn held_count_ahead(&self) -> Option<usize> {
-        let items = self.ahead.iter().filter(|_| self.history.holds_any());
-        let keys = items.map(|(item, _)| self.template.key_of(std::slice::from_ref(item), 0));
+        if !self.history.holds_any() {
+            return None;
+        }
+        let keys =
+            self.ahead.iter().map(|(item, _)| self.template.key_of(std::slice::from_ref(item), 0));
         let mut keys = (1..).zip(keys);
         let (mut count, first) = keys.next()?;
         let mut undone = keys.filter(|(_, key)| !self.history.is_done(*key));

@@ -34,6 +34,8 @@ pub(crate) struct Upload {
     tree: Option<FileId>,
     /// True if a pipe has brought items since the folder was read. Their maker may have changed it.
     pub(crate) is_stale: bool,
+    /// True while some of the items are not read yet.
+    pub(crate) has_further_items: bool,
     /// The entries that a note has named as not sent.
     noted: BTreeSet<String>,
     /// See [`crate::tasks::Naming::of_all_items`].
@@ -61,6 +63,7 @@ impl Upload {
             files: BTreeMap::new(),
             tree: None,
             is_stale: false,
+            has_further_items: false,
             noted: BTreeSet::new(),
             read_items: Arc::default(),
             partial_folders: BTreeSet::new(),
@@ -134,11 +137,12 @@ impl Upload {
         if self.tree.is_none() {
             let files = if paths.len() == 1 { "file" } else { "files" };
             let size = format_bytes(self.selection.byte_count);
+            let further = if self.has_further_items { " and those of further items" } else { "" };
             let names = if self.unsent_names.is_some() { " and the names around them" } else { "" };
             output::note(
                 Code::Sending,
                 &format!(
-                    "sending {} {files} ({size}){names} to the cluster {}, whose members can read them",
+                    "sending {} {files} ({size}){further}{names} to the cluster {}, whose members can read them",
                     paths.len(),
                     self.cluster_name
                 ),

@@ -84,8 +84,12 @@ impl Intake {
         self.tasks.len()
     }
 
+    pub(super) fn has_unread_items(&self) -> bool {
+        self.receiver.is_some()
+    }
+
     pub(super) fn is_exhausted(&self) -> bool {
-        self.receiver.is_none() && self.tasks.is_empty()
+        !self.has_unread_items() && self.tasks.is_empty()
     }
 }
 

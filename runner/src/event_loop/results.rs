@@ -71,6 +71,10 @@ impl EventLoop<'_> {
                 entry.live = None;
             }
         }
+        let has_traces = self.flags.line_buffer || matches!(self.site.kind, Kind::InPlace);
+        if outcome.earlier_attempts > 0 && has_traces && !self.site.has_limit("retries") {
+            self.tally.restarted.add(format!("{:?}", shown(&entry.label)));
+        }
         open.has_cancelled_tasks |= outcome.state == TaskState::Cancelled;
         let client = self.site.cluster.client();
         let report = open.tree.map(|_| report_in(outputs, client)).transpose().or_fail()?;

@@ -64,7 +64,7 @@ fn only_what_is_meant_travels() {
     prints(
         "auto",
         r#"mkdir venv .git ../elsewhere; touch venv/pyvenv.cfg .env .named plain; export A=a B=b
-        echo '-----BEGIN OPENSSH PRIVATE KEY-----' >id; f() { g; }; g() { echo $A$B; }; export -f f g
+        echo '-----BEGIN OPENSSH PRIVATE KEY-----' >id; f() { g; }; g() { echo $A$(env | grep ^B=); }; export -f f g
         run --env A 'ls -A | xargs; f; : id' ::: .named 2>../said; grep -c 'members can read' ../said
         run 'd=.; touch ${d}hidden' ::: .wanted; test -e .wanted -a ! -e .hidden
         mkdir p; touch p/.in; run ls ::: p 2>&1 | grep -c "p/.in. (needs"
@@ -589,5 +589,25 @@ fn a_folder_that_the_user_may_not_list_stays_here_with_a_note() {
         r#"echo 1 >a; mkdir -m 0 closed; test $(id -u) != 0 || AS_USER='setpriv --bounding-set -dac_override,-dac_read_search'
         ${AS_USER-} remuda run $WHERE cat ::: a 2>../said; rmdir closed; grep -c 'closed" (not readable)' ../said"#,
         "1\n1\n",
+    );
+}
+
+#[test]
+fn a_note_names_a_task_in_place_that_has_started_again_after_an_outage() {
+    prints(
+        "auto",
+        r#"work='echo {} >>log; test {} = a -o -e once || { touch once; kill -KILL $PPID; sleep 9; }'
+        run --in-place -j1 "$work" ::: a b 2>&1 | grep -o 'for .* started again'; sort log | xargs"#,
+        "for \"b\" started again\na b b\n",
+    );
+}
+
+#[test]
+fn the_line_on_what_is_sent_says_that_a_pipe_may_bring_more() {
+    prints(
+        "auto",
+        r#"{ echo a; await test -e a; } | run touch 2>&1 | grep -c 'further items'
+        run touch ::: b 2>&1 | grep -c 'further items' || :"#,
+        "1\n0\n",
     );
 }

@@ -183,3 +183,32 @@ fn a_worker_that_cannot_see_missed_files_says_so() {
         "1\n0\n",
     );
 }
+
+#[test]
+fn a_command_that_reads_an_unsent_variable_does_not_run() {
+    prints(
+        "auto",
+        r#"printf 'b\na\n' >a; export SUFFIX=.sorted
+        echo 'sh inner' >outer; echo 'echo ${SUFFIX:-none}' >inner; echo 'import os; os.getenv("SUFFIX")' >a.py
+        show() { echo $SUFFIX; }; export -f show
+        refused() { ! run "$@" 2>../said && grep -o -m1 -- 'with --env SUFFIX' ../said; }
+        { refused 'sort {} >{}$SUFFIX' ::: a; refused --in-place 'sort {} >{}$SUFFIX' ::: a; refused sh outer ::: 1
+          refused python3 a.py ::: 1; refused show ::: 1; refused ::: 'echo $SUFFIX'; refused sh ::: inner; } | wc -l
+        run --env SUFFIX 'sort {} >{}$SUFFIX' ::: a; cat a a.sorted | xargs
+        run 'SUFFIX={} sh outer' ::: own; run echo '$SUFFIX' ::: text; run wc -l ::: inner
+        env -u SUFFIX remuda run $WHERE sh outer ::: 1"#,
+        "7\nb a a b\nown\n$SUFFIX text\n1 inner\nnone\n",
+    );
+}
+
+#[test]
+fn a_note_names_the_hidden_files_that_a_scripts_copy_would_lack_but_no_link_on_the_way_to_an_item()
+{
+    prints(
+        "auto",
+        r#"mkdir -p d/s1 ../far; touch .env d/s1/{a,.zarray} ../far/{a,b}; echo 'cp -r d/$1 $1.copy' >copy; echo 'ls d/$1' >list
+        notes() { run "$@" 2>&1 | grep 'not sent' || echo none; }
+        notes sh copy ::: s1; notes sh list ::: s1; ln -s ../far link; notes cat ::: link/a"#,
+        "note: not sent: \"./d/s1/.zarray\" (needs --include)\nnone\nnone\n",
+    );
+}
