@@ -36,7 +36,8 @@ pub(super) struct LookupWatch {
 #[derive(Debug)]
 struct State {
     looked_for: BTreeSet<Vec<u8>>,
-    look_due: Instant,
+    /// `None` before the first call of [`LookupWatch::attend`].
+    look_due: Option<Instant>,
 }
 
 /// A path of the list.
@@ -56,7 +57,7 @@ impl LookupWatch {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             opened => _ = File::from(opened?).take(UNSENT_LIST_BYTES).read_to_end(&mut list)?,
         }
-        let state = Mutex::new(State { looked_for: BTreeSet::new(), look_due: Instant(0) });
+        let state = Mutex::new(State { looked_for: BTreeSet::new(), look_due: None });
         Ok(LookupWatch { root: root.to_owned(), list, state })
     }
 
@@ -76,10 +77,12 @@ impl LookupWatch {
     /// Looks now and then while the task runs, because Linux forgets names when memory is short.
     pub(super) fn attend(&self, now: Instant) {
         let mut state = self.state.lock();
-        if state.look_due <= now {
+        let next = now + Duration::from_micros(self.list.len() as u64 * INTERVAL_US);
+        // A short task needs only the look at its end.
+        if *state.look_due.get_or_insert(next) <= now {
             // The last look reports an error that lasts.
             _ = self.look(&mut state, &BTreeSet::new());
-            state.look_due = now + Duration::from_micros(self.list.len() as u64 * INTERVAL_US);
+            state.look_due = Some(next);
         }
     }
 
