@@ -13,11 +13,9 @@ use std::path::Path;
 
 use proto::description::input_placeholder;
 
+pub use self::text::FOLDER;
 use self::text::{after, has_flag, has_letter};
 use crate::pattern::Pattern;
-
-/// The variable that names the folder of inputs.
-pub const FOLDER: &str = "REMUDA_INPUTS";
 
 /// The short flags of GNU tar that take a value.
 const TAR_VALUE_FLAGS: [char; 13] =
@@ -57,7 +55,8 @@ pub struct Walks {
     walks: Vec<Walk>,
     /// True if the text asks where a link leads, as scripts do to find a file's own name and its index.
     reads_links: bool,
-    /// True if an input gets a plain `readlink`, which fails for anything but a link.
+    /// True if an input gets a plain `readlink`, which fails for anything but a link, or a `flock`, which a copy
+    /// would not share with other tasks.
     needs_links: bool,
     /// True if the text starts a program that might ask where a link leads.
     starts_other_program: bool,
@@ -66,6 +65,8 @@ pub struct Walks {
     pub removes_copy: bool,
     /// True if the text makes a hard link, which no input in a mount allows.
     pub makes_hard_links: bool,
+    /// The same. It stays set if a worker finds that the link is not worth a large copy.
+    pub may_make_hard_links: bool,
     /// The paths among the inputs that it moves, removes or replaces.
     replaced: Vec<String>,
 }
@@ -244,6 +245,7 @@ fn replaced_by<'a>(words: &'a [&'a str]) -> &'a [&'a str] {
 fn makes_hard_link(words: &[&str]) -> bool {
     let has_option = |rest, letter, long| has_flag(rest, letter) || rest.contains(&long);
     after(words, "ln").is_some_and(|rest| !has_option(rest, 's', "--symbolic"))
+        || words.first() == Some(&"link")
         || after(words, "cp").is_some_and(|rest| has_option(rest, 'l', "--link"))
         || words.last().is_some_and(|call| *call == "os.link" || call.ends_with(".hardlink_to"))
 }

@@ -48,6 +48,7 @@ impl Walks {
         let mut reading = Reading { bodies, has_inner_shell, ..Reading::default() };
         reading.read(&text, Variables::at_start());
         let mut all = reading.found;
+        all.may_make_hard_links = all.makes_hard_links;
         all.starts_other_program =
             starts_other_program(&text, &Vec::from_iter(reading.bodies.into_keys()));
         // A walk of the copy would find nothing in a link.
@@ -88,9 +89,15 @@ impl Reading<'_> {
                 && !command.contains(FOLDER)
                 && !self.has_inner_shell;
             self.found.reads_links |= !is_of_script
-                && ["readlink", "realpath", "pwd -P"].iter().any(|it| command.contains(it));
+                && ["readlink", "realpath", "pwd -P", "cd -P"]
+                    .iter()
+                    .any(|it| command.contains(it));
+            // That leads to the folder around a link's target.
+            self.found.reads_links |=
+                words.iter().any(|word| word.contains("/..") && is_input(word));
             let of_plain = after(&words, "readlink").filter(|rest| !follows_all_links(rest));
-            self.found.needs_links |= of_plain.into_iter().flatten().any(is_input);
+            let of_lock = after(&words, "flock");
+            self.found.needs_links |= of_plain.or(of_lock).into_iter().flatten().any(is_input);
             self.found.makes_hard_links |= makes_hard_link(&words);
             self.found.replaced.extend(replaced_by(&words).iter().flat_map(|word| locate(word)));
             self.found.walks.extend(Walk::of(&words, &locate));

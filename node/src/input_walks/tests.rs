@@ -44,6 +44,14 @@ fn only_a_walk_that_would_miss_the_file_counts() {
         ("sh -c 'find \"$0\" -type f' $REMUDA_INPUTS/ref >out", true),
         ("n=$(bash -eo pipefail -c 'ls; find \"$@\" -type f' _ a $REMUDA_INPUTS/ref)", true),
         ("sh -c 'cat $1; tar c .' _ $REMUDA_INPUTS/ref; find $1 -type f", false),
+        ("set -- x $REMUDA_INPUTS/ref; shift; find \"$1\" -type f", true),
+        ("set -- x $REMUDA_INPUTS/ref; shift 2; find \"$1\" -type f", false),
+        ("f() { local l=$1; shift; find \"$1\" -type f; }; f x $REMUDA_INPUTS/ref", true),
+        ("d=${1:-$REMUDA_INPUTS/ref}; find \"$d\" -type f", true),
+        ("d=$REMUDA_INPUTS/ref; find \"${d%/}\" -type f", true),
+        ("a=(x ref); find $REMUDA_INPUTS/${a[1]} -type f", true),
+        ("d=$REMUDA_INPUTS/ref; tar cf - -C \"$(dirname $d)\" \"$(basename $d)\"", true),
+        ("ls $REMUDA_INPUTS | while read -r d; do find $REMUDA_INPUTS/$d -type f; done", true),
         ("tar -cvvfout.tar $REMUDA_INPUTS/ref", true),
         ("tar -cfhere $REMUDA_INPUTS/ref", true),
         ("tar -x -farchive $REMUDA_INPUTS/ref", false),
@@ -94,6 +102,8 @@ fn a_file_keeps_the_link_to_its_own_name_if_any_program_may_ask_for_that() {
         ("; sh next.sh", Need::Link),
         ("; ./cat part", Need::Link),
         ("; realpath part", Need::Link),
+        ("; cd -P part", Need::Link),
+        ("; cat part/../other", Need::Link),
     ] {
         let text = format!("sh -c cd $REMUDA_INPUTS; find . -type f{rest}");
         assert_eq!(Walks::of(&text).need_of(input), wanted, "{text}");

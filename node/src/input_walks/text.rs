@@ -1,5 +1,8 @@
 //! Splits a script roughly into commands and words. It drops the quotes, so that it also sees the code of inner shells.
 
+/// The variable that names the folder of inputs.
+pub const FOLDER: &str = "REMUDA_INPUTS";
+
 /// The programs that never ask for the name behind a link unless the text shows it, and the words of the shell's own.
 const PLAIN_PROGRAMS: &str = "\
     : [ [[ awk base64 basename break bzcat bzip2 cat cd chmod cksum cmp comm continue cp cut \
@@ -27,7 +30,17 @@ pub(super) fn plain(text: &str) -> String {
     });
     let lines = lines
         .map(|line| Vec::from_iter(without_patterns(line).split(' ').map(plain_word)).join(" "));
-    with_arrays_in_one_line(&Vec::from_iter(lines).join("\n")).replace(['"', '\'', '}'], "")
+    let text =
+        with_arrays_in_one_line(&Vec::from_iter(lines).join("\n")).replace(['"', '\'', '}'], "");
+    with_whole_paths(&text)
+}
+
+/// Turns the `-C $(dirname $d) $(basename $d)` of tar into `-C . $d`.
+fn with_whole_paths(text: &str) -> String {
+    let paths = text.split("$(dirname ").skip(1).filter_map(|rest| rest.split(')').next());
+    paths.fold(text.to_owned(), |text, path| {
+        text.replace(&format!("$(dirname {path}) $(basename {path})"), &format!(". {path}"))
+    })
 }
 
 fn with_arrays_in_one_line(text: &str) -> String {
@@ -66,10 +79,14 @@ fn plain_word(word: &str) -> String {
     for piece in pieces {
         let (inner, rest) = piece.split_once('}').unwrap_or((piece, ""));
         let inner = match inner.split_once(':') {
+            // A default among the inputs may be the value.
+            Some((_, default)) if text.ends_with('$') && default.contains(FOLDER) => {
+                default.trim_start_matches(['-', '=', '"', '$'])
+            }
             // A variable with a default.
             Some((name, _)) if text.ends_with('$') => name,
             _ if inner.contains(',') && piece.contains('}') => "*",
-            _ => inner,
+            _ => inner.trim_end_matches("%/"),
         };
         text.extend([inner, rest]);
     }

@@ -13,7 +13,7 @@ const PATHS: usize = 256;
 pub(super) struct Variables {
     /// Those that lead among the inputs. An array has an entry `NAME[N]` for each element, and `NAME[@]`.
     paths: BTreeMap<String, Vec<String>>,
-    /// Those of `for`, which may name any input.
+    /// Those of `for` and `read`, which may name any input.
     of_loops: BTreeSet<String>,
     /// The flags among the arguments of this call whose values are inputs.
     of_flags: BTreeMap<String, Vec<String>>,
@@ -38,8 +38,11 @@ impl Variables {
             None if word.starts_with(['/', '-', '>', '<']) => return Vec::new(),
             None => (self.current.as_slice(), word),
         };
-        let is_of_loop =
-            |part: &str| part.strip_prefix('$').is_some_and(|name| self.of_loops.contains(name));
+        // An element of an array may name any input too.
+        let is_of_loop = |part: &str| {
+            part.strip_prefix('$')
+                .is_some_and(|name| self.of_loops.contains(name) || name.contains('['))
+        };
         let path_from = |start: &String| {
             let parts = start.split('/').chain(rest.split('/'));
             let parts = parts.filter(|part| !["", "."].contains(part));
@@ -54,8 +57,8 @@ impl Variables {
 
     /// Takes in the assignments of a command, and its `for`, `set` or `shift`.
     pub(super) fn follow(&mut self, words: &[&str]) {
-        if words.first() == Some(&"shift") {
-            self.paths.retain(|name, _| name.parse::<u32>().is_err());
+        if let ["shift", rest @ ..] = words {
+            self.shift(rest.first().and_then(|count| count.parse().ok()).unwrap_or(1));
         } else if let Some(["--", arguments @ ..]) = after(words, "set") {
             self.set_arguments(arguments);
         }
@@ -64,6 +67,8 @@ impl Variables {
             Some([name] | [name, "do", ..]) => Some((name, &["$@"][..])),
             _ => None,
         };
+        let read = after(words, "read").into_iter().flatten().filter(|word| !word.starts_with('-'));
+        self.of_loops.extend(read.map(|name| (*name).to_owned()));
         if let Some((name, values)) = of_loop {
             self.of_loops.insert((*name).to_owned());
             self.set(name, self.locate_all(values));
@@ -124,6 +129,17 @@ impl Variables {
         for name in names {
             self.paths.remove(*name);
             self.set(name, value.clone());
+        }
+    }
+
+    /// A loop may repeat it, so an argument may then be any that was further back.
+    fn shift(&mut self, count: u32) {
+        let is_numbered = |name: &String, _: &mut _| name.parse::<u32>().is_ok_and(|it| it > 0);
+        for (name, paths) in Vec::from_iter(self.paths.extract_if(.., is_numbered)) {
+            for position in 1..=name.parse().unwrap_or(0_u32).saturating_sub(count) {
+                let name = position.to_string();
+                self.set(&name, [self.value_of(&name), &paths].concat());
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::cancel::Cancel;
 use crate::spawn::TaskUser;
@@ -20,11 +20,27 @@ const SMALL_ENTRIES: usize = 16;
 
 /// Returns true if a file or folder is cheap to copy for each task.
 pub(super) fn is_small(path: &Path) -> bool {
+    entries_if_small(path).is_some()
+}
+
+/// Returns true if it is small, and a copy in `folder` would list its entries in the same order. A mount sorts
+/// them and a disk does not, and released scripts may depend on that.
+pub(super) fn has_like_copy(path: &Path, folder: &Path) -> bool {
+    let device_of = |path: &Path| path.symlink_metadata().map(|found| found.dev()).ok();
+    entries_if_small(path).is_some_and(|entries| {
+        // The entries of one folder follow each other.
+        let has_order = entries.windows(2).any(|pair| pair[0].parent() == pair[1].parent());
+        !has_order || device_of(path) == device_of(folder)
+    })
+}
+
+/// Returns a path and all below it.
+fn entries_if_small(path: &Path) -> Option<Vec<PathBuf>> {
     let mut paths = vec![path.to_owned()];
     let mut bytes = 0;
     for at in 0..=SMALL_ENTRIES {
-        let Some(path) = paths.get(at) else { return true };
-        let Ok(found) = fs::symlink_metadata(path) else { return false };
+        let Some(path) = paths.get(at) else { return Some(paths) };
+        let found = fs::symlink_metadata(path).ok()?;
         bytes += found.len();
         if found.is_dir()
             && let Ok(entries) = fs::read_dir(path)
@@ -35,7 +51,7 @@ pub(super) fn is_small(path: &Path) -> bool {
             break;
         }
     }
-    false
+    None
 }
 
 pub(super) fn give(path: &Path, user: Option<TaskUser>) -> io::Result<()> {
@@ -99,6 +115,15 @@ pub(super) fn copy_attributes(from: &Path, to: &Path) -> io::Result<()> {
     each_pair(from, to, &|original, copy| {
         copy.set_modified(original.modified()?)?;
         copy.set_permissions(original.permissions())
+    })
+}
+
+/// Works like [`copy_attributes`], but leaves folders writable. A task can then remove what `cp -r` makes of them.
+pub(super) fn copy_attributes_of_input(from: &Path, to: &Path) -> io::Result<()> {
+    each_pair(from, to, &|original, copy| {
+        copy.set_modified(original.modified()?)?;
+        let added = if original.is_dir() { OWN_FOLDER } else { 0 };
+        copy.set_permissions(Permissions::from_mode(original.mode() | added))
     })
 }
 

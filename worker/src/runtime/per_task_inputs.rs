@@ -17,7 +17,7 @@ use rustix::process::geteuid;
 
 use super::baseline::FOR_INPUTS;
 use super::cancel::Cancel;
-use super::copy::{OWN_FOLDER, copy, copy_attributes, is_small};
+use super::copy::{OWN_FOLDER, copy, copy_attributes_of_input, has_like_copy, is_small};
 use super::folder::TaskFolder;
 use super::input_mounts::{InputMounts, is_folder};
 use crate::inputs::dates::Dates;
@@ -213,10 +213,9 @@ impl PerTaskInputs {
             if need == Need::Link {
                 return symlink(input, at);
             }
-            let is_cheap = || is_folder(input) && is_small(input);
+            let is_cheap = || is_folder(input) && has_like_copy(input, folder.path());
             // Such a task may move its inputs, but no mount.
-            let may_move =
-                may_change_inputs(view, folder) && (view.walks.replaces(name) || is_cheap());
+            let may_move = may_change_inputs(view, folder) && view.walks.replaces(name);
             if !may_move && mounts.show_folder(input, &at)? {
                 return Ok(());
             }
@@ -229,7 +228,7 @@ impl PerTaskInputs {
             if need != Need::Real && !is_cheap() {
                 return symlink(input, at);
             }
-            copy(input, &at, None, cancel).and_then(|()| copy_attributes(input, &at))
+            copy(input, &at, None, cancel).and_then(|()| copy_attributes_of_input(input, &at))
         };
         for name in &common {
             show(name, &view.inputs.join(name), need_of_common(view, name))?;

@@ -145,8 +145,10 @@ fn an_ordinary_user_removes_a_copy_of_an_input_folder() {
     with_ordinary_worker("materialise").site.prints(
         r#"mkdir ref; echo r >ref/a; submit --name made -- sh -c 'echo p >$REMUDA_OUTPUTS/a'
         run --input ref --input p=job:made/0 -- sh -ec 'for it in ref p; do cp -r $REMUDA_INPUTS/$it work; cat work/a; rm -r work; done'
-        run --input ref --input p=job:made/0 -- sh -ec 'find $REMUDA_INPUTS/p -name a | wc -l; cp -r $REMUDA_INPUTS/ref work; rm -r work'"#,
-        "r\np\n1\n",
+        run --input ref --input p=job:made/0 -- sh -ec 'find $REMUDA_INPUTS/p -name a | wc -l; cp -r $REMUDA_INPUTS/ref work; rm -r work'
+        run --input ref --input p=job:made/{task} -- sh -ec 'cp -r $REMUDA_INPUTS/ref .; mkdir db; mv ref db
+            tar -c -C $REMUDA_INPUTS ref | tar -x; cat ref/a; rm -rf ref'"#,
+        "r\np\n1\nr\n",
     );
 }
 
@@ -207,6 +209,28 @@ fn a_task_makes_hard_links_to_small_job_inputs() {
             "100000\n100000\n",
         );
     }
+}
+
+#[test]
+fn small_inputs_keep_the_order_of_the_mount_and_share_their_locks() {
+    if !has(Need::Root) || !has(Need::Fuse) {
+        return;
+    }
+    for lab in [Lab::start(1, Equipment::default()), with_ordinary_worker("mount")] {
+        lab.site.prints(
+            r#"mkdir six parts; touch parts/{0,1}; for it in {1..6}; do echo $it >six/$it.txt; done
+            submit --name made --array 1-5 -- sh -c 'echo $REMUDA_INDEX >$REMUDA_OUTPUTS/p.txt'
+            list='for it in p six; do find $REMUDA_INPUTS/$it/ -name "*.txt" | xargs -r cat | xargs; done'
+            run --input p=job:made --input six -- sh -ec "$list"
+            run --input p=job:made --input six --input own=parts/{index} -- sh -ec "$list""#,
+            &"1 2 3 4 5\n1 2 3 4 5 6\n".repeat(2),
+        );
+    }
+    with_ordinary_worker("materialise").site.prints(
+        r#"mkdir ref parts; touch ref/a parts/{0,1}
+        run --array 0-1 --input ref --input own=parts/{index} -- sh -ec 'flock $REMUDA_INPUTS/ref/a stat -c %i $REMUDA_INPUTS/ref/a; sleep 0.5' | uniq | wc -l"#,
+        "1\n",
+    );
 }
 
 fn with_ordinary_worker(way: &str) -> Lab {
