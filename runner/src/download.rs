@@ -18,6 +18,7 @@ use std::path::{Component, Path, PathBuf};
 use client::internal::{Partial, umask};
 use client::{Client, ClientError};
 use node::files::set_time;
+use node::pattern::Pattern;
 use proto::description::MIRROR_ROOT;
 use proto::ids::{FileId, JobId};
 use proto::mirror::{MirrorReport, REPORT_OUTPUT};
@@ -94,6 +95,8 @@ pub(crate) struct Download {
     /// The current folder, from the root of a tree.
     folder: PathBuf,
     named_hidden: BTreeSet<PathBuf>,
+    /// Those of `--include`, from the current folder. Only a literal dot matches that of a hidden name.
+    pub(crate) hidden_patterns: Vec<Pattern>,
     pub(crate) appends: Appends,
     trees: SentTrees,
     written: HashMap<PathBuf, Written>,
@@ -147,6 +150,7 @@ impl Download {
             client: client.with_replicas(0),
             folder,
             named_hidden: BTreeSet::new(),
+            hidden_patterns: Vec::new(),
             appends: Appends::default(),
             trees: SentTrees::default(),
             made: BTreeSet::new(),
@@ -425,10 +429,15 @@ impl Download {
             |path: &&Path| path.components().all(|part| matches!(part, Component::Normal(_)));
         let path = in_tree.strip_prefix(&self.folder).ok().filter(is_inside);
         let path = path.ok_or_else(|| Obstacle::Refused(OUTSIDE.into()))?;
-        match path.ancestors().find(|above| {
-            self.named_hidden.contains(*above) || above.file_name().is_some_and(is_hidden)
-        }) {
-            Some(hidden) if !self.named_hidden.contains(hidden) => Err(Obstacle::Hidden),
+        let is_named = |path: &Path| {
+            self.named_hidden.contains(path)
+                || self.hidden_patterns.iter().any(|it| it.matches(path.as_os_str().as_bytes()))
+        };
+        match path
+            .ancestors()
+            .find(|above| is_named(above) || above.file_name().is_some_and(is_hidden))
+        {
+            Some(hidden) if !is_named(hidden) => Err(Obstacle::Hidden),
             _ => Ok(path),
         }
     }

@@ -28,11 +28,17 @@ pub(crate) fn refuse_perl(typed: &[Vec<u8>]) -> Result<(), Failure> {
 }
 
 /// Fails if a text in braces is surely meant as a placeholder.
-pub(crate) fn refuse_look_alike(before: &[u8], inner: &str, offer: &Offer) -> Result<(), Failure> {
+pub(crate) fn refuse_look_alike(
+    before: &[u8],
+    inner: &str,
+    after: &[u8],
+    offer: &Offer,
+) -> Result<(), Failure> {
     let is_word = inner.starts_with(char::is_alphabetic) && inner.bytes().all(shell::is_of_name);
     // After other text, it may be the count of a regular expression.
     let is_number = inner.trim_end_matches(['.', '/']).parse::<u8>().is_ok()
-        && before.last().is_none_or(|last| b" />".contains(last));
+        && (before.last().is_none_or(|last| b" />_=".contains(last))
+            || is_in_file_name(before, after));
     let hint = match inner {
         // Formats of curl and rpm, and revisions of git, have such braces.
         _ if before.last().is_some_and(|last| b"%@^".contains(last)) => return Ok(()),
@@ -51,6 +57,39 @@ pub(crate) fn refuse_look_alike(before: &[u8], inner: &str, offer: &Offer) -> Re
         _ => return Ok(()),
     };
     Err(Failure::usage(format!("{{{inner}}} is not a placeholder of this run")).hint(hint))
+}
+
+/// Returns true for the texts around the braces of `chr{2}.txt`, but not of `\d{2}.txt`.
+fn is_in_file_name(before: &[u8], after: &[u8]) -> bool {
+    matches!(before, [.., first, last] if first.is_ascii_alphanumeric() && last.is_ascii_alphabetic())
+        && matches!(after, [b'.' | b'_' | b'/', next, ..] if next.is_ascii_alphanumeric())
+}
+
+/// Fails if a command has `${lr}`, which is empty, in the place of a parameter's `{lr}`.
+pub(crate) fn refuse_parameter_as_variable(
+    typed: &[Vec<u8>],
+    offer: &Offer,
+) -> Result<(), Failure> {
+    let text = String::from_utf8_lossy(&typed.join(&b' ')).into_owned();
+    for (name, _) in &offer.names {
+        let is_whole = |(start, _): &(usize, &str)| {
+            let next = text.as_bytes().get(start + name.len());
+            let previous = text.as_bytes()[..*start].last();
+            previous.into_iter().chain(next).all(|byte| !shell::is_of_name(*byte))
+        };
+        let places = text.match_indices(name.as_str()).filter(is_whole);
+        let befores = Vec::from_iter(places.map(|(start, _)| &text[..start]));
+        let is_variable = |before: &&str| before.ends_with('$') || before.ends_with("${");
+        // As in `--lr $lr`, a flag sets nothing.
+        let is_only_read = befores.iter().all(|it| is_variable(it) || it.ends_with('-'));
+        if is_only_read && befores.iter().any(is_variable) && std::env::var_os(name).is_none() {
+            return Err(Failure::usage(format!(
+                "${{{name}}} belongs to the shell, where it is empty"
+            ))
+            .hint(format!("the value of this run is {{{name}}}, without the dollar sign")));
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {

@@ -51,6 +51,10 @@ impl Lines {
         let is_first = !std::mem::replace(&mut self.has_begun, true);
         if is_first && !self.has_nul_ends {
             let start = self.reader.fill_buf().context(failed)?;
+            // A terminal reports its end only once.
+            if start.is_empty() {
+                return Ok(None);
+            }
             text::check_start(start)
                 .map_err(|why| Failure::usage(why.sentence(name)).hint(why.hint(name)))?;
         }

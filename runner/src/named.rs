@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use node::pattern::Pattern;
 use node::shell::FileWords;
 
 use crate::paths::{is_hidden, is_of_kernel, is_of_worker, relative};
@@ -32,6 +33,13 @@ pub(crate) enum Source {
 }
 
 impl Named {
+    /// Returns it as a pattern, if it is a word such as `**/.zarray`.
+    pub(crate) fn as_pattern_of_hidden(&self) -> Option<Pattern> {
+        let path = self.path.strip_prefix(".").unwrap_or(&self.path);
+        let text = path.to_str().filter(|_| self.source == Source::Word)?;
+        path.iter().any(is_hidden).then(|| Pattern::new(text))
+    }
+
     /// Returns true for an entry that the current folder may not bring along, or a link that may lead to one.
     pub(crate) fn may_lie_elsewhere(&self) -> bool {
         self.path.iter().any(|part| part == ".." || is_hidden(part)) || self.path.is_symlink()

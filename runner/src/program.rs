@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use terminal::failure::Failure;
 
 use crate::flags::Run;
+use crate::template::BUILT_IN;
 use crate::{functions, items, scripts};
 
 /// The commands of bash that differ from the programs with their names.
@@ -39,6 +40,26 @@ fn is_beyond_workers(program: &Path, flags: &Run) -> bool {
     folders.iter().map(|folder| folder.join(program)).any(|file| {
         file.is_relative() && (file.is_file() || is_at_home(&file)) || is_bare_script(&file)
     })
+}
+
+/// Returns a hint if the first word of the command may be no program of this machine.
+pub(crate) fn hint_for_unknown(flags: &Run) -> Option<String> {
+    let word = items::command_of(flags).into_iter().next()?;
+    if word == b"{}" || word.ends_with(b"sh -c {}") {
+        return Some(
+            "each item is one word; if they are command lines, give no command".to_owned(),
+        );
+    }
+    let name =
+        String::from_utf8(word).ok().filter(|name| name.bytes().all(node::shell::is_of_name))?;
+    let path = std::env::var_os("PATH")?;
+    let is_known = flags.image.is_some()
+        || flags.conda.is_some()
+        || BUILT_IN.contains(&name.as_str())
+        || functions::find(name.as_bytes()).is_some()
+        || std::env::split_paths(&path).any(|folder| folder.join(&name).is_file());
+    (!is_known)
+        .then(|| format!("if {name} is a function of your shell, `export -f {name}` comes first"))
 }
 
 fn is_bare_script(file: &Path) -> bool {

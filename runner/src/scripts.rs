@@ -104,6 +104,11 @@ fn has_shebang(path: &Path) -> bool {
 }
 
 impl Code {
+    /// Leaves out the comments.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = &str> {
+        self.text.lines().filter(|line| !line.trim_start().starts_with('#'))
+    }
+
     /// Returns true if it may copy or pack a folder as a whole.
     pub(crate) fn copies_folders(&self) -> bool {
         let copies = |line: &str| {
@@ -116,6 +121,6 @@ impl Code {
             ["copytree", "make_archive", "rsync", "tar", "tarfile"].into_iter().any(has)
                 || (has("cp") || has("zip")) && words.iter().any(is_recursive)
         };
-        self.text.lines().any(copies)
+        self.lines().any(copies)
     }
 }

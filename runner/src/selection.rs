@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata};
 use std::io::Read;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
@@ -113,7 +114,15 @@ impl Selection {
     }
 
     pub(crate) fn add_included(&mut self) -> Result<(), Failure> {
-        self.included.clone().iter().try_for_each(|named| self.add(named))
+        let patterns = Vec::from_iter(self.included.iter().filter_map(Named::as_pattern_of_hidden));
+        let is_matched =
+            |path: &&Path| patterns.iter().any(|it| it.matches(path.as_os_str().as_bytes()));
+        let hidden = self.unnamed.iter().flat_map(|path| path.strip_prefix(&self.folder));
+        let matches = hidden
+            .filter(is_matched)
+            .map(|path| Named { path: path.into(), source: Source::Value });
+        let all = Vec::from_iter(matches.chain(self.included.clone()));
+        all.iter().try_for_each(|named| self.add(named))
     }
 
     /// Adds a path as it is now.

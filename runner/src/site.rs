@@ -23,6 +23,7 @@ use terminal::failure::{Context, Failure};
 use terminal::output::progress::RemoteBar;
 
 use crate::allowed_gaps::AllowedGaps;
+use crate::code_check::{CodeCheck, runs_its_items};
 use crate::download::Download;
 use crate::flags::Run;
 use crate::gaps::Gaps;
@@ -33,7 +34,6 @@ use crate::paths::{is_hidden, relative, typed_path_of};
 use crate::patterns::matches_of;
 use crate::selection::Selection;
 use crate::tasks::{Naming, Task};
-use crate::unsent_variables::{UnsentVariables, runs_its_items};
 use crate::upload::{NewTree, Upload};
 use crate::{batch, functions, items, partial_folders, program, scripts};
 
@@ -190,7 +190,9 @@ impl<'a> Site<'a> {
         if has_mirror(flags) {
             program::refuse_absolute_search(flags, folder, &variables)?;
         }
-        UnsentVariables::beside(&variables, &flags.secret).refuse_in(&items::command_of(flags))?;
+        let check = CodeCheck::new(flags, folder, &variables);
+        check.of_command(&items::command_of(flags))?;
+        check.of_variables(&variables)?;
         if variables.iter().all(|(name, _)| name != "PWD") {
             variables.extend(typed_path_of(folder).map(|typed| ("PWD".to_owned(), typed.into())));
         }
@@ -256,10 +258,10 @@ impl<'a> Site<'a> {
         })
     }
 
-    /// Returns the variables that tasks lack, if each task has code of its own.
-    pub(crate) fn variables_for_items(&self) -> Option<UnsentVariables> {
+    /// Returns the check for each task, if those on a cluster have code of their own.
+    pub(crate) fn check_for_items(&self) -> Option<CodeCheck> {
         (!self.is_local() && runs_its_items(&items::command_of(self.flags)))
-            .then(|| UnsentVariables::beside(&self.variables, &self.flags.secret))
+            .then(|| CodeCheck::new(self.flags, &self.folder, &self.variables))
     }
 
     /// Returns what executes the tasks, if they write into the folder themselves.
@@ -346,10 +348,13 @@ impl<'a> Site<'a> {
         gaps
     }
 
-    /// Returns a hint for failed tasks, which may have missed files that lie beside those that were sent.
+    /// Returns a hint for failed tasks, which may have missed their program, or files beside those that were sent.
     pub(crate) fn hint_for_failures(&self) -> Option<String> {
-        let Kind::Mirrored { upload, .. } = &self.kind else { return None };
-        upload.hint_for_failures()
+        match &self.kind {
+            Kind::Mirrored { upload, .. } => upload.hint_for_failures(),
+            Kind::Local { .. } => program::hint_for_unknown(self.flags),
+            Kind::InPlace => None,
+        }
     }
 
     /// Submits a job, with the tree of its mirror if it has one.
@@ -408,7 +413,10 @@ fn mirrored(
 ) -> Result<Kind, Failure> {
     let selection = selection_of(flags, folder)?;
     let mut download = Download::new(cluster.client(), folder);
-    included(flags, folder).for_each(|named| download.allow(&named));
+    for named in included(flags, folder) {
+        download.allow(&named);
+        download.hidden_patterns.extend(named.as_pattern_of_hidden());
+    }
     // The tasks that `--resume` takes over are not submitted again.
     for command in functions::commands_in(variables).chain([items::command_of(flags)]) {
         for named in named_in(&command) {

@@ -62,7 +62,7 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     tasks.has_array = flags.array.is_some();
     tasks.sends_functions = functions::has_any() && !site.is_local();
     tasks.naming = site.naming();
-    tasks.unsent_variables = site.variables_for_items();
+    tasks.code_check = site.check_for_items();
     let journal = journals.begin(flags.resume)?;
     site.writer().iter().try_for_each(|writer| journal.add_writer(writer))?;
     EventLoop::new(flags, site, journal)?.run(tasks, has_pipe, &journals)

@@ -161,7 +161,7 @@ impl Tally {
         );
         output::notes(
             Code::HiddenFiles,
-            self.hidden.under("hidden files stay in the cluster, unless --include names them"),
+            self.hidden.under("hidden files stay in the cluster; `remuda get ADDRESS PATH` fetches them, and so does a new run with --include PATH or a pattern such as '**/.name'"),
         );
         let unwritten = self
             .unwritten

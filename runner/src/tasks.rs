@@ -13,6 +13,7 @@ use proto::mirror::{PartialFolders, column_of};
 use terminal::failure::Failure;
 use terminal::output;
 
+use crate::code_check::CodeCheck;
 use crate::functions;
 use crate::held::HeldStreams;
 use crate::items::{Grouping, Items};
@@ -21,7 +22,6 @@ use crate::named::{Named, escaped, is_path, name_item, named_in, named_in_task};
 use crate::patterns::shell_patterns;
 use crate::placeholder::{Field, Item};
 use crate::template::{Template, line_of};
-use crate::unsent_variables::UnsentVariables;
 
 /// A row of a job holds both a label and a command, and has the limit of an argument.
 const LABEL_BYTES: usize = 1_000;
@@ -81,7 +81,7 @@ pub(crate) struct Tasks {
     /// True if this process has exported functions, which the workers lack.
     pub(crate) sends_functions: bool,
     /// Set if the items are commands or scripts that run on a cluster.
-    pub(crate) unsent_variables: Option<UnsentVariables>,
+    pub(crate) code_check: Option<CodeCheck>,
     items: std::iter::Fuse<Items>,
     grouping: Grouping,
     /// The items that `-X` has read ahead, each with its bytes in a command.
@@ -116,7 +116,7 @@ impl Tasks {
             naming: None,
             has_array: false,
             sends_functions: false,
-            unsent_variables: None,
+            code_check: None,
             items: items.fuse(),
             grouping,
             ahead: VecDeque::new(),
@@ -193,8 +193,8 @@ impl Tasks {
                 task.refusal = Some(format!("the command is longer than {COMMAND_BYTES} bytes"));
             }
             Ok(filled)
-                if let Some(variables) = &self.unsent_variables
-                    && let Err(failure) = variables.refuse_in(&filled.words) =>
+                if let Some(check) = &self.code_check
+                    && let Err(failure) = check.of_command(&filled.words) =>
             {
                 task.refusal = Some(failure.text().to_owned());
             }

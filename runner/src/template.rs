@@ -9,7 +9,7 @@ use crate::habits;
 use crate::placeholder::{Field, Item, Offer, Placeholder};
 
 /// The commands of bash that are no programs.
-const BUILT_IN: [&str; 14] = [
+pub(crate) const BUILT_IN: [&str; 14] = [
     ".", "cd", "command", "declare", "eval", "exec", "exit", "export", "let", "source", "time",
     "type", "ulimit", "umask",
 ];
@@ -129,6 +129,7 @@ impl Template {
 
     fn as_typed(typed: &[Vec<u8>], around: &Surroundings<'_>) -> Result<Template, Failure> {
         let Surroundings { has_groups, changes_folder, .. } = *around;
+        habits::refuse_parameter_as_variable(typed, around.offer)?;
         let of = |words, form| Template { words, form, has_groups, changes_folder };
         match typed {
             [] => return Ok(of(vec![Word::argument(b"{}", around)?], Form::Text)),
@@ -431,7 +432,9 @@ fn take_slots(
             None if place.interpreter.is_some()
                 || place.is(Quoting::Single)
                 || place.is(Quoting::Unknown) => {}
-            None => habits::refuse_look_alike(before, inner, offer)?,
+            None => {
+                habits::refuse_look_alike(before, inner, &text[start + inner.len() + 2..], offer)?
+            }
             Some(placeholder) => {
                 let range = start..start + inner.len() + 2;
                 let must_part = shell::must_part(before, &text[range.end..]);

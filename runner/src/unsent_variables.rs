@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use node::shell;
 use terminal::failure::Failure;
 
-use crate::scripts::{self, Code};
+use crate::scripts::Code;
 
 /// They describe a machine or an account, so a task means those of its worker.
 const OF_WORKER: &str = "_ CONDA_PREFIX CUDA_DEVICE_ORDER CUDA_VISIBLE_DEVICES DISPLAY HOME HOSTNAME LANG \
@@ -36,9 +36,9 @@ impl UnsentVariables {
         UnsentVariables(names)
     }
 
-    /// Fails if a command, or a function or script that it names, reads some of them.
-    pub(crate) fn refuse_in(&self, words: &[Vec<u8>]) -> Result<(), Failure> {
-        let names = Vec::from_iter(self.read_by(&scripts::code_of(words)));
+    /// Fails if some of them are read. The code must be in the order in which it runs.
+    pub(crate) fn refuse_in(&self, all: &[Code]) -> Result<(), Failure> {
+        let names = Vec::from_iter(self.read_by(all));
         let Some(first) = names.first() else { return Ok(()) };
         let flags = Vec::from_iter(names.iter().map(|name| format!("--env {name}"))).join(" ");
         let text = format!(
@@ -55,8 +55,7 @@ impl UnsentVariables {
         let mut read = BTreeSet::new();
         let mut assigned = BTreeSet::new();
         for code in all {
-            let lines = code.text.lines().filter(|line| !line.trim_start().starts_with('#'));
-            for command in lines.flat_map(|line| line.split([';', '&', '|'])) {
+            for command in code.lines().flat_map(|line| line.split([';', '&', '|'])) {
                 for (name, place) in self.places_in(command) {
                     if place.is_read(name, code.is_of_shell) {
                         read.extend((!assigned.contains(name)).then_some(name));
@@ -130,16 +129,6 @@ impl Place<'_> {
 
 fn is_of_name(letter: char) -> bool {
     u8::try_from(letter).is_ok_and(shell::is_of_name)
-}
-
-/// Returns true if the items of a command are commands or scripts themselves.
-pub(crate) fn runs_its_items(typed: &[Vec<u8>]) -> bool {
-    typed.iter().map(|word| String::from_utf8_lossy(word)).all(|word| {
-        shell::is_shell(&word)
-            || word.starts_with("python")
-            || word.starts_with('-')
-            || word.ends_with("{}") && !word.contains(' ')
-    })
 }
 
 #[test]

@@ -118,7 +118,7 @@ fn no_change_reaches_a_hard_link_outside() {
 fn a_resumed_fetch_gives_the_folders_their_modes_and_times() {
     prints(
         "auto",
-        r#"umask 022; work="mkdir -p {}/sub; echo theirs >{}/sub/a; chmod 750 {}/sub; touch -d 2001-01-01 {}
+        r#"WHERE+=" --allow-missing ."; umask 022; work="mkdir -p {}/sub; echo theirs >{}/sub/a; chmod 750 {}/sub; touch -d 2001-01-01 {}
             mkdir -p $PWD/{}/sub; echo mine >$PWD/{}/sub/a"
         run "$work" ::: new || rm new/sub/a
         run --resume "$work" ::: new; cat new/sub/a; stat -c %a new/sub; date -r new +%Y"#,

@@ -50,7 +50,7 @@ fn no_version_of_a_file_is_lost() {
         "auto",
         r#"versions() { grep -o 'job:[^: ]*' ../said | xargs -n1 remuda cat | sort | xargs; }
         run 'echo {} >same' ::: a b 2>../said || versions
-        echo old >text; edit="echo theirs >{}; echo mine >$PWD/text; echo >>$TOP/ran"
+        WHERE+=" --allow-missing ."; echo old >text; edit="echo theirs >{}; echo mine >$PWD/text; echo >>$TOP/ran"
         run "$edit" ::: text 2>../said || echo $(versions) $(cat text)
         run --resume "$edit" ::: text more || cat text more
         mv text mine; run --resume "$edit" ::: text; cat text; wc -l <../ran
@@ -69,7 +69,7 @@ fn only_what_is_meant_travels() {
         run 'd=.; touch ${d}hidden' ::: .wanted; test -e .wanted -a ! -e .hidden
         mkdir p; touch p/.in; run ls ::: p 2>&1 | grep -c "p/.in. (needs"
         run touch ::: ../outside || test ! -e ../outside
-        run "mkdir d; touch d/{}; ln -s ../elsewhere $PWD/d" ::: x || ls ../elsewhere | wc -l
+        run --allow-missing . "mkdir d; touch d/{}; ln -s ../elsewhere $PWD/d" ::: x || ls ../elsewhere | wc -l
         HOME=$PWD run true ::: a || echo $?; truncate -s 2G large; run true ::: a || echo $?
         run --in-place rm ::: large 2>&1; test ! -e large"#,
         ".named plain\na\n1\n1\n0\n2\n2\n",
@@ -609,5 +609,15 @@ fn the_line_on_what_is_sent_says_that_a_pipe_may_bring_more() {
         r#"{ echo a; await test -e a; } | run touch 2>&1 | grep -c 'further items'
         run touch ::: b 2>&1 | grep -c 'further items' || :"#,
         "1\n0\n",
+    );
+}
+
+#[test]
+fn a_pattern_of_include_sends_and_fetches_hidden_files() {
+    prints(
+        "auto",
+        r#"mkdir -p in/a; echo 1 >in/a/.meta; echo 'mkdir -p out/$1; cp in/$1/.meta out/$1; touch out/$1/.other' >work
+        run --include '**/.meta' sh work ::: a; ls -A out/a; cat out/a/.meta"#,
+        ".meta\n1\n",
     );
 }

@@ -212,3 +212,16 @@ fn a_note_names_the_hidden_files_that_a_scripts_copy_would_lack_but_no_link_on_t
         "note: not sent: \"./d/s1/.zarray\" (needs --include)\nnone\nnone\n",
     );
 }
+
+#[test]
+fn a_command_with_the_absolute_path_of_this_folder_does_not_run() {
+    prints(
+        "auto",
+        r#"echo 1 >a; echo "cp \$1 $PWD/copy" >work
+        refused() { ! run "$@" 2>../said && grep -m1 'has the absolute path' ../said; }
+        { refused "cp {} $PWD/copy" ::: a; refused sh work ::: a; refused ::: "cp a $PWD/copy"
+          refused --env OUT=$PWD/copy 'cp {} $OUT' ::: a; } | wc -l; test ! -e copy
+        run cat ::: $PWD/a; run --in-place sh work ::: a; rm copy; run --allow-missing . sh work ::: a; cat copy"#,
+        "4\n1\n1\n",
+    );
+}

@@ -1,0 +1,89 @@
+//! Refuses code that needs more of this machine than its tasks on a cluster get. It could well end with 0.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use node::shell;
+use terminal::failure::Failure;
+
+use crate::flags::Run;
+use crate::paths::typed_path_of;
+use crate::scripts::{self, Code};
+use crate::unsent_variables::UnsentVariables;
+
+pub(crate) struct CodeCheck {
+    variables: UnsentVariables,
+    /// The absolute paths of the current folder, if tasks have that elsewhere.
+    own_paths: Vec<PathBuf>,
+}
+
+impl CodeCheck {
+    /// `sent` are the variables that tasks get.
+    pub(crate) fn new(flags: &Run, folder: &Path, sent: &[(String, OsString)]) -> CodeCheck {
+        let is_allowed =
+            flags.in_place || flags.allow_missing.iter().any(|path| path == Path::new("."));
+        let own_paths = [folder.to_owned()].into_iter().chain(typed_path_of(folder));
+        CodeCheck {
+            variables: UnsentVariables::beside(sent, &flags.secret),
+            own_paths: own_paths.filter(|_| !is_allowed).collect(),
+        }
+    }
+
+    /// Also reads the functions and scripts that the words name.
+    pub(crate) fn of_command(&self, words: &[Vec<u8>]) -> Result<(), Failure> {
+        let all = scripts::code_of(words);
+        self.variables.refuse_in(&all)?;
+        all.iter()
+            .flat_map(Code::lines)
+            .try_for_each(|line| self.refuse_own_path("the command", line))
+    }
+
+    pub(crate) fn of_variables(&self, sent: &[(String, OsString)]) -> Result<(), Failure> {
+        // A worker moves `PWD` into the mirror.
+        let mut others = sent.iter().filter(|(name, _)| name != "PWD");
+        others.try_for_each(|(name, value)| self.refuse_own_path(name, &value.to_string_lossy()))
+    }
+
+    fn refuse_own_path(&self, subject: &str, text: &str) -> Result<(), Failure> {
+        let mut paths = self.own_paths.iter().map(|path| path.to_string_lossy());
+        let Some(path) = paths.find(|path| has_path(text, path)) else { return Ok(()) };
+        let text = format!(
+            "{subject} has the absolute path {path}, but workers have this folder elsewhere"
+        );
+        Err(Failure::usage(text).hint(
+            "write a relative path; on a shared disk, --in-place works; if tasks mean their worker's own \
+             files there, `--allow-missing .` says so",
+        ))
+    }
+}
+
+/// Returns true if a path in a text begins with this folder. Behind a colon it is that of a named machine.
+fn has_path(text: &str, folder: &str) -> bool {
+    let is_of_name = |letter: char| letter.is_alphanumeric() || "._-".contains(letter);
+    text.match_indices(folder).any(|(start, _)| {
+        !text[..start].ends_with(|letter| is_of_name(letter) || "/:})".contains(letter))
+            && !text[start + folder.len()..].starts_with(is_of_name)
+    })
+}
+
+/// Returns true if the items of a command are commands or scripts themselves.
+pub(crate) fn runs_its_items(typed: &[Vec<u8>]) -> bool {
+    typed.iter().map(|word| String::from_utf8_lossy(word)).all(|word| {
+        shell::is_shell(&word)
+            || word.starts_with("python")
+            || word.starts_with('-')
+            || word.ends_with("{}") && !word.contains(' ')
+    })
+}
+
+#[test]
+fn only_a_path_that_begins_with_the_folder_counts() {
+    for text in ["cd /me/work", "--out=/me/work/a", "open('/me/work/a')", ">/me/work/a"] {
+        assert!(has_path(text, "/me/work"), "{text}");
+    }
+    for text in
+        ["/me/work2/a", "../../me/work/a", "out//me/work", "host:/me/work", "${ROOT}/me/work"]
+    {
+        assert!(!has_path(text, "/me/work"), "{text}");
+    }
+}
