@@ -55,9 +55,10 @@ pub struct Walks {
     walks: Vec<Walk>,
     /// True if the text asks where a link leads, as scripts do to find a file's own name and its index.
     reads_links: bool,
-    /// True if an input gets a plain `readlink`, which fails for anything but a link, or a `flock`, which a copy
-    /// would not share with other tasks.
+    /// True if an input gets a plain `readlink`, which fails for anything but a link.
     needs_links: bool,
+    /// True if an input gets a `flock`, which a copy or a private layer would not share with other tasks.
+    pub locks_input: bool,
     /// True if the text starts a program that might ask where a link leads.
     starts_other_program: bool,
     /// True if the text copies an input folder, and removes a folder. `cp -r` copies a link as such, but
@@ -116,7 +117,7 @@ impl Walks {
         };
         if self.reach(name, target) && !may_read_link {
             Need::Real
-        } else if has_own_name || self.needs_links {
+        } else if has_own_name || self.needs_links || self.locks_input {
             Need::Link
         } else {
             Need::Either
@@ -244,8 +245,13 @@ fn replaced_by<'a>(words: &'a [&'a str]) -> &'a [&'a str] {
 
 fn makes_hard_link(words: &[&str]) -> bool {
     let has_option = |rest, letter, long| has_flag(rest, letter) || rest.contains(&long);
-    after(words, "ln").is_some_and(|rest| !has_option(rest, 's', "--symbolic"))
-        || words.first() == Some(&"link")
+    // It is also a common name of a variable.
+    let is_path = |word: &&str| word.contains(['$', '/', '.', '*']) || word.starts_with('-');
+    after(words, "ln").is_some_and(|rest| {
+        rest.first().is_some_and(|first| {
+            is_path(first) || rest.len() == 2 && !["in", "=", "+"].contains(first)
+        }) && !has_option(rest, 's', "--symbolic")
+    }) || words.first() == Some(&"link")
         || after(words, "cp").is_some_and(|rest| has_option(rest, 'l', "--link"))
         || words.last().is_some_and(|call| *call == "os.link" || call.ends_with(".hardlink_to"))
 }

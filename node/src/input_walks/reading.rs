@@ -96,8 +96,10 @@ impl Reading<'_> {
             self.found.reads_links |=
                 words.iter().any(|word| word.contains("/..") && is_input(word));
             let of_plain = after(&words, "readlink").filter(|rest| !follows_all_links(rest));
-            let of_lock = after(&words, "flock");
-            self.found.needs_links |= of_plain.or(of_lock).into_iter().flatten().any(is_input);
+            self.found.needs_links |= of_plain.into_iter().flatten().any(is_input);
+            let locked =
+                after(&words, "flock").and_then(|rest| rest.iter().find(|it| !it.starts_with('-')));
+            self.found.locks_input |= locked.is_some_and(is_input);
             self.found.makes_hard_links |= makes_hard_link(&words);
             self.found.replaced.extend(replaced_by(&words).iter().flat_map(|word| locate(word)));
             self.found.walks.extend(Walk::of(&words, &locate));

@@ -52,6 +52,7 @@ fn only_a_walk_that_would_miss_the_file_counts() {
         ("a=(x ref); find $REMUDA_INPUTS/${a[1]} -type f", true),
         ("d=$REMUDA_INPUTS/ref; tar cf - -C \"$(dirname $d)\" \"$(basename $d)\"", true),
         ("ls $REMUDA_INPUTS | while read -r d; do find $REMUDA_INPUTS/$d -type f; done", true),
+        ("d=${1:-${REMUDA_INPUTS}/ref}; find \"$d\" -type f", true),
         ("tar -cvvfout.tar $REMUDA_INPUTS/ref", true),
         ("tar -cfhere $REMUDA_INPUTS/ref", true),
         ("tar -x -farchive $REMUDA_INPUTS/ref", false),
@@ -222,7 +223,15 @@ fn a_symbolic_link_or_a_copy_is_no_hard_link() {
     for text in ["cd a && /bin/ln -f b c", "cp -al a b", "cp --link a b", "os.link(a, b)"] {
         assert!(Walks::of(text).makes_hard_links, "{text}");
     }
-    for text in ["ln -sf a b", "ln --symbolic a b", "cp -L a b; ls -l", "os.symlink(a, b)"] {
+    for text in [
+        "ln -sf a b",
+        "ln --symbolic a b",
+        "cp -L a b; ls -l",
+        "os.symlink(a, b)",
+        "for ln in open(a):",
+        "while read ln; do :; done",
+        "ln = a",
+    ] {
         assert!(!Walks::of(text).makes_hard_links, "{text}");
     }
 }

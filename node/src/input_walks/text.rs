@@ -22,6 +22,7 @@ const BEFORE_VERB: &str = "cannot cant couldnt not to";
 pub(super) fn plain(text: &str) -> String {
     let text = text.replace("\\\n", " ").replace("\\(", " ").replace("\\)", " ");
     let text = text.replace("$(pwd)", ".").replace("$PWD", ".");
+    let text = text.replace(&format!("${{{FOLDER}}}"), &format!("${FOLDER}"));
     let lines = text.lines().filter(|line| !line.trim_start().starts_with('#')).map(|line| {
         // Behind an open quote, the sign begins no comment.
         let is_closed =

@@ -135,7 +135,7 @@ impl InputSearch<'_> {
             // No mode keeps root from writing to it.
             runs_as_root(folder)
         } else {
-            name != STDIN_INPUT && self.is_copied_for_links(&name, &path)
+            name != STDIN_INPUT && self.is_copied_for_links(&path)
         };
         if needs_copy && !view.spec.description.writable_inputs {
             let private = destination.join(path.file_name().unwrap_or_default());
@@ -151,18 +151,18 @@ impl InputSearch<'_> {
 
     /// Returns true if a task gets a copy of a mounted `job:` input, so that it can make hard links. Those
     /// do not cross mounts, and Linux refuses them to the files of another user.
-    fn is_copied_for_links(&self, name: &str, input: &Path) -> bool {
+    fn is_copied_for_links(&self, input: &Path) -> bool {
         let InputSearch { provider, view, folder, .. } = *self;
         // One among the common inputs spares the task a folder of its own.
         let stays_common = !(view.walks.makes_hard_links && provider.is_in_mount(input));
         let is_in_its_place =
             input.starts_with(folder.path()) || input.starts_with(&view.inputs) && stays_common;
         let may_link = folder.user().is_none() || runs_as_root(folder);
-        let is_needed = view.walks.may_make_hard_links || view.walks.replaces(name);
+        let is_harmless = || !view.walks.locks_input && has_like_copy(input, folder.path());
         may_link
             && !is_in_its_place
             && view.spec.options.checkpoint.is_none()
-            && if is_needed { is_small(input) } else { has_like_copy(input, folder.path()) }
+            && if view.walks.may_make_hard_links { is_small(input) } else { is_harmless() }
     }
 
     /// Points an input's placeholder to a copy that belongs to the task.

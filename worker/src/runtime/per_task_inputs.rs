@@ -69,7 +69,7 @@ impl PerTaskInputs {
         mounts: &mut InputMounts,
     ) -> io::Result<()> {
         let options = &view.spec.options;
-        if !may_change_inputs(view, folder) {
+        if !may_change_inputs(view, folder) || view.walks.locks_input {
             return Ok(());
         }
         for (number, own) in self.0.iter_mut().enumerate() {

@@ -216,16 +216,16 @@ fn small_inputs_keep_the_order_of_the_mount_and_share_their_locks() {
     if !has(Need::Root) || !has(Need::Fuse) {
         return;
     }
-    for lab in [Lab::start(1, Equipment::default()), with_ordinary_worker("mount")] {
-        lab.site.prints(
-            r#"mkdir six parts; touch parts/{0,1}; for it in {1..6}; do echo $it >six/$it.txt; done
-            submit --name made --array 1-5 -- sh -c 'echo $REMUDA_INDEX >$REMUDA_OUTPUTS/p.txt'
-            list='for it in p six; do find $REMUDA_INPUTS/$it/ -name "*.txt" | xargs -r cat | xargs; done'
-            run --input p=job:made --input six -- sh -ec "$list"
-            run --input p=job:made --input six --input own=parts/{index} -- sh -ec "$list""#,
-            &"1 2 3 4 5\n1 2 3 4 5 6\n".repeat(2),
-        );
-    }
+    let script = r#"mkdir -m 777 six parts marks; touch parts/{0,1}; for it in {1..6}; do echo $it >six/$it.txt; done
+        submit --name made --array 1-5 -- sh -c 'echo $REMUDA_INDEX >$REMUDA_OUTPUTS/p.txt'
+        list='for it in p six; do find $REMUDA_INPUTS/$it/ -name "*.txt" | xargs -r cat | xargs; done'
+        run --input p=job:made --input six -- sh -ec "$list"
+        run --input p=job:made --input six --input own=parts/{index} -- sh -ec "$list"
+        run --input p=job:made --input six -- sh -ec "cd \$REMUDA_INPUTS/p; $list >\$TMPDIR/a; mv \$TMPDIR/a \$TMPDIR/b; cat \$TMPDIR/b"
+        run --array 0-1 --input p=job:made/0/p.txt --env HERE=$PWD -- sh -ec 'flock $REMUDA_INPUTS/p flock -n $HERE/marks/lock sleep 1; echo alone'"#;
+    let wanted = "1 2 3 4 5\n1 2 3 4 5 6\n".repeat(3) + "alone\nalone\n";
+    Cluster::small().prints(script, &wanted);
+    with_ordinary_worker("mount").site.prints(script, &wanted);
     with_ordinary_worker("materialise").site.prints(
         r#"mkdir ref parts; touch ref/a parts/{0,1}
         run --array 0-1 --input ref --input own=parts/{index} -- sh -ec 'flock $REMUDA_INPUTS/ref/a stat -c %i $REMUDA_INPUTS/ref/a; sleep 0.5' | uniq | wc -l"#,
