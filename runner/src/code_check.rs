@@ -8,7 +8,7 @@ use terminal::failure::Failure;
 
 use crate::flags::Run;
 use crate::paths::typed_path_of;
-use crate::scripts::{self, Code};
+use crate::scripts;
 use crate::unsent_variables::UnsentVariables;
 
 pub(crate) struct CodeCheck {
@@ -23,6 +23,8 @@ impl CodeCheck {
         let is_allowed =
             flags.in_place || flags.allow_missing.iter().any(|path| path == Path::new("."));
         let own_paths = [folder.to_owned()].into_iter().chain(typed_path_of(folder));
+        let own_paths =
+            own_paths.flat_map(|path| spellings_from_home(&path).into_iter().chain([path]));
         CodeCheck {
             variables: UnsentVariables::beside(sent, &flags.secret),
             own_paths: own_paths.filter(|_| !is_allowed).collect(),
@@ -33,22 +35,25 @@ impl CodeCheck {
     pub(crate) fn of_command(&self, words: &[Vec<u8>]) -> Result<(), Failure> {
         let all = scripts::code_of(words);
         self.variables.refuse_in(&all)?;
-        all.iter()
-            .flat_map(Code::lines)
-            .try_for_each(|line| self.refuse_own_path("the command", line))
+        all.iter().try_for_each(|code| {
+            code.lines().try_for_each(|line| self.refuse_own_path(&|| code.subject(), line))
+        })
     }
 
     pub(crate) fn of_variables(&self, sent: &[(String, OsString)]) -> Result<(), Failure> {
         // A worker moves `PWD` into the mirror.
         let mut others = sent.iter().filter(|(name, _)| name != "PWD");
-        others.try_for_each(|(name, value)| self.refuse_own_path(name, &value.to_string_lossy()))
+        others.try_for_each(|(name, value)| {
+            self.refuse_own_path(&|| name.clone(), &value.to_string_lossy())
+        })
     }
 
-    fn refuse_own_path(&self, subject: &str, text: &str) -> Result<(), Failure> {
+    fn refuse_own_path(&self, subject: &dyn Fn() -> String, text: &str) -> Result<(), Failure> {
         let mut paths = self.own_paths.iter().map(|path| path.to_string_lossy());
         let Some(path) = paths.find(|path| has_path(text, path)) else { return Ok(()) };
         let text = format!(
-            "{subject} has the absolute path {path}, but workers have this folder elsewhere"
+            "{} has the absolute path {path}, but workers have this folder elsewhere",
+            subject()
         );
         Err(Failure::usage(text).hint(
             "write a relative path; on a shared disk, --in-place works; if tasks mean their worker's own \
@@ -57,11 +62,19 @@ impl CodeCheck {
     }
 }
 
+fn spellings_from_home(path: &Path) -> Vec<PathBuf> {
+    let inside = std::env::home_dir().and_then(|home| path.strip_prefix(home).ok());
+    let Some(inside) = inside.filter(|inside| *inside != "") else { return Vec::new() };
+    ["~", "$HOME", "${HOME}", "\"$HOME\""].map(|home| Path::new(home).join(inside)).into()
+}
+
 /// Returns true if a path in a text begins with this folder. Behind a colon it is that of a named machine.
 fn has_path(text: &str, folder: &str) -> bool {
     let is_of_name = |letter: char| letter.is_alphanumeric() || "._-".contains(letter);
     text.match_indices(folder).any(|(start, _)| {
-        !text[..start].ends_with(|letter| is_of_name(letter) || "/:})".contains(letter))
+        let before = &text[..start];
+        let follows_flag = matches!(before.as_bytes(), [.., b' ', b'-', _] | [b'-', _]);
+        (follows_flag || !before.ends_with(|letter| is_of_name(letter) || "/:})".contains(letter)))
             && !text[start + folder.len()..].starts_with(is_of_name)
     })
 }
@@ -78,7 +91,13 @@ pub(crate) fn runs_its_items(typed: &[Vec<u8>]) -> bool {
 
 #[test]
 fn only_a_path_that_begins_with_the_folder_counts() {
-    for text in ["cd /me/work", "--out=/me/work/a", "open('/me/work/a')", ">/me/work/a"] {
+    for text in [
+        "cd /me/work",
+        "--out=/me/work/a",
+        "open('/me/work/a')",
+        ">/me/work/a",
+        "sort -o/me/work/a",
+    ] {
         assert!(has_path(text, "/me/work"), "{text}");
     }
     for text in

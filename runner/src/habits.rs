@@ -72,6 +72,11 @@ pub(crate) fn refuse_parameter_as_variable(
 ) -> Result<(), Failure> {
     let text = String::from_utf8_lossy(&typed.join(&b' ')).into_owned();
     for (name, _) in &offer.names {
+        // As in `--lr $lr` and `lr=$lr`, the name of an option sets nothing.
+        let text = text
+            .replace(&format!("{name}=${name}"), &format!("${name}"))
+            .replace(&format!("{name}=${{{name}}}"), &format!("${name}"))
+            .replace(&format!("-{name}"), "");
         let is_whole = |(start, _): &(usize, &str)| {
             let next = text.as_bytes().get(start + name.len());
             let previous = text.as_bytes()[..*start].last();
@@ -80,9 +85,10 @@ pub(crate) fn refuse_parameter_as_variable(
         let places = text.match_indices(name.as_str()).filter(is_whole);
         let befores = Vec::from_iter(places.map(|(start, _)| &text[..start]));
         let is_variable = |before: &&str| before.ends_with('$') || before.ends_with("${");
-        // As in `--lr $lr`, a flag sets nothing.
-        let is_only_read = befores.iter().all(|it| is_variable(it) || it.ends_with('-'));
-        if is_only_read && befores.iter().any(is_variable) && std::env::var_os(name).is_none() {
+        if !befores.is_empty()
+            && befores.iter().all(is_variable)
+            && std::env::var_os(name).is_none()
+        {
             return Err(Failure::usage(format!(
                 "${{{name}}} belongs to the shell, where it is empty"
             ))

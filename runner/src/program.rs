@@ -50,8 +50,9 @@ pub(crate) fn hint_for_unknown(flags: &Run) -> Option<String> {
             "each item is one word; if they are command lines, give no command".to_owned(),
         );
     }
-    let name =
-        String::from_utf8(word).ok().filter(|name| name.bytes().all(node::shell::is_of_name))?;
+    let name = String::from_utf8(word.strip_suffix(b" {}").unwrap_or(&word).to_vec())
+        .ok()
+        .filter(|name| name.bytes().all(node::shell::is_of_name))?;
     let path = std::env::var_os("PATH")?;
     let is_known = flags.image.is_some()
         || flags.conda.is_some()

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use node::shell::{self, Reader};
 
@@ -15,11 +15,14 @@ use crate::named::named_in;
 const SCRIPT_BYTES: u64 = 1 << 20;
 
 /// The most scripts that are read for one command.
-const SCRIPTS: usize = 32;
+const SCRIPTS: usize = 256;
 
-const ENDINGS: [&str; 10] = ["R", "awk", "jl", "js", "lua", "php", "pl", "py", "rb", "sh"];
+/// Those of scripts, and of the settings that may name their files.
+const ENDINGS: &str = "R awk cfg ini jl js json lua php pl py rb sh toml yaml yml";
 
 pub(crate) struct Code {
+    /// `None` for the command and its functions.
+    pub(crate) path: Option<PathBuf>,
     pub(crate) text: String,
     pub(crate) is_of_shell: bool,
 }
@@ -48,54 +51,58 @@ pub(crate) fn texts_of(typed: &[Vec<u8>]) -> Vec<Vec<u8>> {
 
 /// Returns a command's own code, and then that which it calls.
 pub(crate) fn code_of(typed: &[Vec<u8>]) -> Vec<Code> {
-    let own = typed.iter().enumerate().map(|(position, word)| Code {
-        text: String::from_utf8_lossy(word).into_owned(),
+    let own = typed.iter().enumerate().map(|(position, word)| {
         // Among several words, a dollar sign is mostly text.
-        is_of_shell: typed.len() == 1
-            || matches!(shell::reader_of(word, &typed[..position]), Some(Reader::Shell)),
+        let is_of_shell = typed.len() == 1
+            || matches!(shell::reader_of(word, &typed[..position]), Some(Reader::Shell));
+        Code::typed(word, is_of_shell)
     });
     own.chain(called_by(typed)).collect()
 }
 
-/// Returns the functions and scripts that a command names, and those that the shell's code among them names.
+/// Returns the functions, scripts, modules and settings that a command names, and those that these name in turn.
+/// A script that a shell sources comes before the others.
 pub(crate) fn called_by(typed: &[Vec<u8>]) -> Vec<Code> {
     let functions = functions::named_in(typed.to_vec()).into_values();
     let functions = Vec::from_iter(functions.map(OsString::into_encoded_bytes));
-    let of_shell =
-        |text: &Vec<u8>| Code { text: String::from_utf8_lossy(text).into(), is_of_shell: true };
-    let mut all = Vec::from_iter(functions.iter().map(of_shell));
-    let mut unread = vec![[typed, &functions].concat()];
+    let mut all = Vec::from_iter(functions.iter().map(|text| Code::typed(text, true)));
+    let words = [typed, &functions].concat();
+    let command = Code::typed(&words.join(&b' '), true);
+    let mut unread =
+        Vec::from_iter(named_in(&words).into_iter().map(|named| command.call_of(named.path)));
+    unread.extend(command.calls());
     let mut seen = BTreeSet::new();
-    while let Some(words) = unread.pop() {
-        let line = String::from_utf8_lossy(&words.join(&b' ')).into_owned();
-        for named in named_in(&words) {
-            if all.len() < SCRIPTS
-                && seen.insert(named.path.clone())
-                && let Some(code) = script_at(&named.path, &line)
-            {
-                unread.extend(code.is_of_shell.then(|| vec![code.text.clone().into_bytes()]));
-                all.push(code);
-            }
+    while all.len() < SCRIPTS
+        && let Some(call) = unread.pop()
+    {
+        if call.path.canonicalize().is_ok_and(|real| real.is_file() && seen.insert(real))
+            && let Some(code) = call.code()
+        {
+            unread.extend(code.calls());
+            all.insert(if call.is_sourced { 0 } else { all.len() }, code);
         }
     }
     all
 }
 
-/// `line` is the text that names it.
-fn script_at(path: &Path, line: &str) -> Option<Code> {
-    if !path.is_file() {
-        return None;
+/// A path that may be that of a script.
+struct Call {
+    path: PathBuf,
+    is_given_to_shell: bool,
+    is_sourced: bool,
+}
+
+impl Call {
+    /// Returns `None` for data, without reading it.
+    fn code(&self) -> Option<Code> {
+        let path = &self.path;
+        let has_ending =
+            path.extension().is_some_and(|ending| ENDINGS.split(' ').any(|it| ending == it));
+        let is_script = self.is_given_to_shell || has_ending || has_shebang(path);
+        let text = is_script.then(|| text_of(path)).flatten()?;
+        let is_of_shell = self.is_given_to_shell || looks_like_shell(path, &text);
+        Some(Code { path: Some(path.clone()), text, is_of_shell })
     }
-    let words = Vec::from_iter(line.split_whitespace().filter(|word| !word.starts_with('-')));
-    let is_given_to_shell = words.windows(2).any(|pair| {
-        (shell::is_shell(pair[0]) || [".", "source"].contains(&pair[0]))
-            && Path::new(pair[1].trim_end_matches(';')) == path
-    });
-    let has_ending = path.extension().is_some_and(|ending| ENDINGS.iter().any(|it| ending == *it));
-    // Data is not read.
-    let is_script = is_given_to_shell || has_ending || has_shebang(path);
-    let text = is_script.then(|| text_of(path)).flatten()?;
-    Some(Code { is_of_shell: is_given_to_shell || looks_like_shell(path, &text), text })
 }
 
 fn has_shebang(path: &Path) -> bool {
@@ -104,9 +111,64 @@ fn has_shebang(path: &Path) -> bool {
 }
 
 impl Code {
+    pub(crate) fn typed(text: &[u8], is_of_shell: bool) -> Code {
+        Code { path: None, text: String::from_utf8_lossy(text).into_owned(), is_of_shell }
+    }
+
+    /// Returns its name for a message.
+    pub(crate) fn subject(&self) -> String {
+        self.path.as_ref().map_or("the command".to_owned(), |path| format!("{path:?}"))
+    }
+
     /// Leaves out the comments.
     pub(crate) fn lines(&self) -> impl Iterator<Item = &str> {
-        self.text.lines().filter(|line| !line.trim_start().starts_with('#'))
+        // Behind an open quote, the sign begins no comment.
+        let is_closed =
+            |code: &&str| ['"', '\''].iter().all(|it| code.matches(*it).count() % 2 == 0);
+        let lines = self.text.lines().filter(|line| !line.trim_start().starts_with('#'));
+        lines.map(move |line| line.split(" # ").next().filter(is_closed).unwrap_or(line))
+    }
+
+    fn words(&self) -> impl Iterator<Item = &str> {
+        let is_break = |letter: char| letter.is_whitespace() || ";|&()<>`'\"".contains(letter);
+        self.lines().flat_map(move |line| line.split(is_break)).filter(|word| !word.is_empty())
+    }
+
+    /// Returns what it may call, from the current folder or from its own.
+    fn calls(&self) -> Vec<Call> {
+        let is_python =
+            self.path.as_ref().is_some_and(|path| path.extension().is_some_and(|it| it == "py"));
+        let words = Vec::from_iter(self.words());
+        let mut paths = BTreeSet::new();
+        for pair in words.windows(2) {
+            if pair[0] == "-m" || is_python && ["from", "import"].contains(&pair[0]) {
+                let module = pair[1].trim_matches([',', '.']).replace('.', "/");
+                paths.extend([".py", "/__init__.py", "/__main__.py"].map(|it| module.clone() + it));
+            }
+        }
+        if self.is_of_shell && self.path.is_some() {
+            paths.extend(words.iter().map(|word| without_computed_folder(word).to_owned()));
+        }
+        let own_folder = self.path.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
+        let paths = paths.iter().flat_map(|path| [PathBuf::from(path), own_folder.join(path)]);
+        paths.filter(|path| path.is_file()).map(|path| self.call_of(path)).collect()
+    }
+
+    fn call_of(&self, path: PathBuf) -> Call {
+        let mut call = Call { path, is_given_to_shell: false, is_sourced: false };
+        for command in self.lines().flat_map(|line| line.split([';', '|', '&'])) {
+            let mut words = command.split_whitespace().filter(|word| !word.starts_with('-'));
+            let is_reader = |word: &&str| shell::is_shell(word) || [".", "source"].contains(word);
+            if let Some(reader) = words.find(is_reader)
+                && let Some(script) =
+                    words.find(|word| !word.contains("$(") && !word.ends_with(')'))
+                && Path::new(script.trim_matches(['"', '\''])).file_name() == call.path.file_name()
+            {
+                call.is_given_to_shell = true;
+                call.is_sourced |= !shell::is_shell(reader);
+            }
+        }
+        call
     }
 
     /// Returns true if it may copy or pack a folder as a whole.
@@ -123,4 +185,9 @@ impl Code {
         };
         self.lines().any(copies)
     }
+}
+
+/// In `$here/a.sh` and `$(dirname $0)/a.sh`, the folder is most often the script's own.
+fn without_computed_folder(word: &str) -> &str {
+    word.split_once('/').filter(|_| word.starts_with(['$', '/'])).map_or(word, |(_, rest)| rest)
 }

@@ -164,10 +164,13 @@ impl Selection {
         Ok(())
     }
 
-    /// Leaves out the entries of the current folder itself, which nearly every project has.
+    /// Leaves out what nearly every project has: the entries of the current folder itself, and the traces of tools.
     pub(crate) fn note_unnamed_in_subfolders(&mut self) {
         let folder = self.folder.clone();
-        self.note_unnamed(&folder, |path| path.parent() != Some(&folder));
+        let traces = [".DS_Store", ".gitignore", ".gitkeep", ".ipynb_checkpoints"];
+        self.note_unnamed(&folder, |path| {
+            path.parent() != Some(&folder) && !traces.iter().any(|name| path.ends_with(name))
+        });
     }
 
     /// Notes the hidden entries and venvs that a copy or an archive of a folder would lack.

@@ -2,10 +2,10 @@
 //!
 //! There they would be empty, so `sort {} >{}$SUFFIX` would destroy its input.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
-use node::shell;
+use node::shell::{self, Quoting};
 use terminal::failure::Failure;
 
 use crate::scripts::Code;
@@ -17,6 +17,10 @@ const PREFIXES_OF_WORKER: [&str; 3] = ["REMUDA_", "SSH_", "XDG_"];
 
 /// The texts before the name of a variable that a shell reads.
 const SHELL_MARKS: [&str; 5] = ["$", "${", "${#", "${!", "$("];
+
+/// The words that may precede `NAME=VALUE` in a command.
+const BEFORE_ASSIGNMENT: [&str; 8] =
+    ["declare", "do", "else", "env", "export", "local", "readonly", "then"];
 
 /// The most bytes between a word such as `getenv` and the name.
 const ENV_DISTANCE: usize = 14;
@@ -38,32 +42,53 @@ impl UnsentVariables {
 
     /// Fails if some of them are read. The code must be in the order in which it runs.
     pub(crate) fn refuse_in(&self, all: &[Code]) -> Result<(), Failure> {
-        let names = Vec::from_iter(self.read_by(all));
-        let Some(first) = names.first() else { return Ok(()) };
-        let flags = Vec::from_iter(names.iter().map(|name| format!("--env {name}"))).join(" ");
+        let read = self.read_by(all);
+        let Some((first, code)) = read.first_key_value() else { return Ok(()) };
+        let with =
+            |flag: &str| String::from_iter(read.keys().map(|name| format!(" {flag} {name}")));
         let text = format!(
-            "the command reads ${}, which tasks on a cluster get only with {flags}",
-            names.join(", $")
+            "{} reads ${first}; on a cluster, tasks get your variables only with{}",
+            code.subject(),
+            with("--env")
         );
         Err(Failure::usage(text).hint(format!(
             "the cluster's members can read such a value, unlike one of --secret; if tasks need none, \
-             begin with `env -u {first}`"
+             begin with `env{}`",
+            with("-u")
         )))
     }
 
-    fn read_by(&self, all: &[Code]) -> BTreeSet<&str> {
-        let mut read = BTreeSet::new();
-        let mut assigned = BTreeSet::new();
+    /// Returns the first reader of each.
+    fn read_by<'a>(&self, all: &'a [Code]) -> BTreeMap<&str, &'a Code> {
+        let mut read = BTreeMap::new();
+        // Each with the indentation of its block, at whose end it may be as before.
+        let mut assigned = BTreeMap::<&str, usize>::new();
         for code in all {
-            for command in code.lines().flat_map(|line| line.split([';', '&', '|'])) {
-                for (name, place) in self.places_in(command) {
-                    if place.is_read(name, code.is_of_shell) {
-                        read.extend((!assigned.contains(name)).then_some(name));
-                    } else if place.is_assignment(name) {
-                        assigned.insert(name);
+            let mut previous = "";
+            for line in code.lines() {
+                let indentation = line.len() - line.trim_start().len();
+                assigned.retain(|_, block| line.trim().is_empty() || *block <= indentation);
+                // The arguments of a call may stand on a line of their own.
+                let call = if previous.ends_with('(') { previous } else { "" };
+                previous = line;
+                let line = format!("{call}{}", line.trim_start());
+                let mut block = indentation;
+                for command in line.split_inclusive([';', '&', '|']) {
+                    for (name, place) in self.places_in(command.trim_end_matches([';', '&', '|'])) {
+                        if place.is_read(name, code.is_of_shell) && !assigned.contains_key(name) {
+                            read.entry(name).or_insert(code);
+                        } else if place.is_assignment(name, code) {
+                            assigned.entry(name).or_insert(block);
+                        }
+                    }
+                    if begins_branch(command) {
+                        block = usize::MAX;
+                    } else if ["fi", "esac", "}"].contains(&command.trim_matches([' ', ';'])) {
+                        assigned.retain(|_, block| *block <= indentation);
                     }
                 }
             }
+            assigned.retain(|_, block| *block == 0);
         }
         read
     }
@@ -89,14 +114,19 @@ impl Place<'_> {
     fn is_read(&self, name: &str, is_of_shell: bool) -> bool {
         let Place { before, after } = self;
         // As in `PYTHONPATH=lib:$PYTHONPATH`, a script extends whatever its machine has.
-        let is_search_path = name.ends_with("PATH")
+        let is_search_path = (name.ends_with("PATH") || before.contains(&format!("{name}=")))
             && (before.trim_end_matches(['$', '{']).ends_with(':')
-                || after.trim_start_matches('}').starts_with(':') && !after.starts_with(":-"));
+                || after.trim_start_matches('}').starts_with(':')
+                    && ![":-", ":=", ":?"].iter().any(|it| after.starts_with(it)));
+        let is_text = before.ends_with("\\$")
+            || before.trim_start().starts_with("echo ")
+                && shell::Place::after(before.as_bytes()).is(Quoting::Single);
         let is_in_arithmetic = before.matches("((").count() > before.matches("))").count();
         let is_by_shell = SHELL_MARKS.iter().any(|mark| before.ends_with(mark))
             || is_in_arithmetic && !after.starts_with('=')
             || before.ends_with("printenv ");
-        is_of_shell && is_by_shell && !is_search_path
+        is_of_shell && is_by_shell && !is_search_path && !is_text
+            || after.trim_start_matches(['"', '\'']).starts_with(" in os.environ")
             || self.is_in_environment() && !self.is_set_there()
     }
 
@@ -113,18 +143,29 @@ impl Place<'_> {
     fn is_set_there(&self) -> bool {
         let rest = self.after.trim_start_matches(['"', '\'', ']', '}', ' ']);
         rest.starts_with('=') && !rest.starts_with("==")
+            || self.before.trim_end_matches(['"', '\'']).ends_with(".pop(")
     }
 
-    /// In `SEED=${SEED:-1}`, the old value counts.
-    fn is_assignment(&self, name: &str) -> bool {
+    fn is_assignment(&self, name: &str, code: &Code) -> bool {
         let is_quoted = ["=\"", "=$(", "=`"].iter().any(|start| self.after.starts_with(start));
         let value = self.after.split(' ').next().filter(|_| !is_quoted).unwrap_or(self.after);
+        // In `SEED=${SEED:-1}`, the old value counts.
         let has_itself = value.split(|letter| !is_of_name(letter)).any(|word| word == name);
-        self.after.starts_with('=') && !has_itself
-            || self.is_in_environment()
-            || self.before.split_whitespace().any(|word| word == "read")
-            || self.before.ends_with("for ")
+        let words = Vec::from_iter(self.before.split_whitespace());
+        let is_at_start = words.iter().all(|word| {
+            word.contains('=') || word.starts_with('-') || BEFORE_ASSIGNMENT.contains(word)
+        });
+        let is_by_shell = self.after.starts_with('=') && is_at_start && !has_itself
+            || words.iter().any(|word| ["read", "unset"].contains(word))
+            || self.before.ends_with("for ");
+        is_by_shell && (code.is_of_shell || code.path.is_none()) || self.is_in_environment()
     }
+}
+
+/// Returns true if the rest of the line after a command may not run.
+fn begins_branch(command: &str) -> bool {
+    let first = command.split_whitespace().next().unwrap_or_default();
+    ["if", "elif", "[", "[[", "test", "case"].contains(&first) || first.ends_with("()")
 }
 
 fn is_of_name(letter: char) -> bool {
@@ -148,6 +189,17 @@ fn only_a_read_of_the_users_value_counts() {
         ("if os.environ['SEED'] == '1':", false, true),
         ("seed <- Sys.getenv(\"SEED\")", false, true),
         ("print $ENV{SEED}, process.env.OTHER", false, true),
+        ("x = os.environ.get(\n    'SEED', 0)", false, true),
+        ("if 'SEED' in os.environ:", false, true),
+        ("echo \"usage: SEED=1 work\"; echo $SEED", true, true),
+        ("if [ -n \"$2\" ]; then SEED=$2; fi\necho $SEED", true, true),
+        ("if [ -n \"$2\" ]; then SEED=$2; fi; echo $SEED", true, true),
+        ("f() {\n  local SEED=1\n}\necho $SEED", true, true),
+        ("f() {\n  local SEED=1\n\n  echo $SEED\n}", true, false),
+        ("echo 'set $SEED first' \\$SEED # $SEED", true, false),
+        ("unset SEED; echo $SEED", true, false),
+        ("export SEED=lib:$SEED", true, false),
+        ("os.environ.pop('SEED', None)", false, false),
         ("SEED={} sh -c 'echo $SEED'", true, false),
         ("export SEED=1; echo $SEED", true, false),
         ("for SEED in 1 2; do echo $SEED; done", true, false),
@@ -157,7 +209,7 @@ fn only_a_read_of_the_users_value_counts() {
         ("my $SEED = 1; print('SEED')", false, false),
         ("os.environ['SEED'] = '1'\nos.getenv('SEED')", false, false),
     ] {
-        let read = variables.read_by(&[Code { text: text.to_owned(), is_of_shell }]);
-        assert_eq!(!read.is_empty(), is_read, "{text}");
+        let code = Code { path: Some("script".into()), text: text.to_owned(), is_of_shell };
+        assert_eq!(!variables.read_by(&[code]).is_empty(), is_read, "{text}");
     }
 }

@@ -223,8 +223,8 @@ fn a_run_works_under_a_parent_that_ignores_or_blocks_signals() {
 fn slips_in_a_command_get_an_error_that_names_the_right_form() {
     prints(
         r#"slip() { wanted=$1; shift; ! run "$@" 2>../said && grep -c -F -- "$wanted" ../said; }
-        slip 'is {lr}' --param lr=1 'echo --lr ${lr}'; slip --colsep 'echo {1} >chr{2}.txt' ::: a
-        own() { :; }; slip 'export -f own' own ::: a; slip 'give no command' {} ::: 'echo a'
+        slip 'is {lr}' --param lr=1 'echo --lr ${lr} lr=$lr'; slip --colsep 'echo {1} >chr{2}.txt' ::: a
+        own() { :; }; slip 'export -f own' 'own {}' ::: a; slip 'give no command' {} ::: 'echo a'
         run --param lr=1 'lr={lr}; echo ${lr}'; run echo '\d{2}.txt' 'ab{2}' ::: a"#,
         "1\n1\n1\n1\n1\n\\d{2}.txt ab{2} a\n",
     );

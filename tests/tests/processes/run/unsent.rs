@@ -190,14 +190,17 @@ fn a_command_that_reads_an_unsent_variable_does_not_run() {
         "auto",
         r#"printf 'b\na\n' >a; export SUFFIX=.sorted
         echo 'sh inner' >outer; echo 'echo ${SUFFIX:-none}' >inner; echo 'import os; os.getenv("SUFFIX")' >a.py
+        mkdir code; echo 'bash "$(dirname "$0")/deep.sh"' >code/start.sh; cp inner code/deep.sh
+        echo 'import a' >b.py; echo 'SUFFIX=set' >settings; echo '. ./settings; echo $SUFFIX' >sets.sh
         show() { echo $SUFFIX; }; export -f show
         refused() { ! run "$@" 2>../said && grep -o -m1 -- 'with --env SUFFIX' ../said; }
         { refused 'sort {} >{}$SUFFIX' ::: a; refused --in-place 'sort {} >{}$SUFFIX' ::: a; refused sh outer ::: 1
-          refused python3 a.py ::: 1; refused show ::: 1; refused ::: 'echo $SUFFIX'; refused sh ::: inner; } | wc -l
+          refused python3 a.py ::: 1; refused show ::: 1; refused ::: 'echo $SUFFIX'; refused sh ::: inner
+          refused sh code/start.sh ::: 1; refused python3 -m b ::: 1; } | wc -l
         run --env SUFFIX 'sort {} >{}$SUFFIX' ::: a; cat a a.sorted | xargs
         run 'SUFFIX={} sh outer' ::: own; run echo '$SUFFIX' ::: text; run wc -l ::: inner
-        env -u SUFFIX remuda run $WHERE sh outer ::: 1"#,
-        "7\nb a a b\nown\n$SUFFIX text\n1 inner\nnone\n",
+        run sh sets.sh ::: 1; env -u SUFFIX remuda run $WHERE sh outer ::: 1"#,
+        "9\nb a a b\nown\n$SUFFIX text\n1 inner\nset\nnone\n",
     );
 }
 
@@ -220,8 +223,9 @@ fn a_command_with_the_absolute_path_of_this_folder_does_not_run() {
         r#"echo 1 >a; echo "cp \$1 $PWD/copy" >work
         refused() { ! run "$@" 2>../said && grep -m1 'has the absolute path' ../said; }
         { refused "cp {} $PWD/copy" ::: a; refused sh work ::: a; refused ::: "cp a $PWD/copy"
-          refused --env OUT=$PWD/copy 'cp {} $OUT' ::: a; } | wc -l; test ! -e copy
+          refused --env OUT=$PWD/copy 'cp {} $OUT' ::: a; HOME=$TOP refused 'cp {} ~/project/copy' ::: a
+          echo "out: $PWD/copy" >a.yaml; refused cat a.yaml ::: a; } | wc -l; test ! -e copy
         run cat ::: $PWD/a; run --in-place sh work ::: a; rm copy; run --allow-missing . sh work ::: a; cat copy"#,
-        "4\n1\n1\n",
+        "6\n1\n1\n",
     );
 }
