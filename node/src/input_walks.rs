@@ -66,7 +66,7 @@ pub struct Walks {
     pub removes_copy: bool,
     /// True if the text makes a hard link, which no input in a mount allows.
     pub makes_hard_links: bool,
-    /// The same. It stays set if a worker finds that the link is not worth a large copy.
+    /// True also if only a named script makes one, which is worth a small copy, but no large one.
     pub may_make_hard_links: bool,
     /// The paths among the inputs that it moves, removes or replaces.
     replaced: Vec<String>,
@@ -245,15 +245,20 @@ fn replaced_by<'a>(words: &'a [&'a str]) -> &'a [&'a str] {
 
 fn makes_hard_link(words: &[&str]) -> bool {
     let has_option = |rest, letter, long| has_flag(rest, letter) || rest.contains(&long);
-    // It is also a common name of a variable.
-    let is_path = |word: &&str| word.contains(['$', '/', '.', '*']) || word.starts_with('-');
-    after(words, "ln").is_some_and(|rest| {
-        rest.first().is_some_and(|first| {
-            is_path(first) || rest.len() == 2 && !["in", "=", "+"].contains(first)
-        }) && !has_option(rest, 's', "--symbolic")
-    }) || words.first() == Some(&"link")
+    after(words, "ln")
+        .is_some_and(|rest| may_be_paths(rest) && !has_option(rest, 's', "--symbolic"))
+        || words.first() == Some(&"link")
         || after(words, "cp").is_some_and(|rest| has_option(rest, 'l', "--link"))
         || words.last().is_some_and(|call| *call == "os.link" || call.ends_with(".hardlink_to"))
+}
+
+/// Returns false for what follows a variable in other languages, as in `for ln in lines`.
+fn may_be_paths(words: &[&str]) -> bool {
+    let Some(first) = words.first() else { return false };
+    let is_operator = ["in", "=", "+"].contains(first);
+    first.contains(['$', '/', '.', '*'])
+        || first.starts_with('-')
+        || words.len() == 2 && !is_operator
 }
 
 /// Returns the groups of short flags, without the values that may follow them in the same word.

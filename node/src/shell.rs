@@ -178,6 +178,14 @@ pub fn is_shell(program: &str) -> bool {
     SHELLS.contains(&program.rsplit('/').next().unwrap_or(program))
 }
 
+/// This also suits Python and the like.
+pub fn lines_without_comments(text: &str) -> impl Iterator<Item = &str> {
+    // Behind an open quote, the sign begins no comment.
+    let is_closed = |code: &&str| ['"', '\''].iter().all(|it| code.matches(*it).count() % 2 == 0);
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    lines.map(move |line| line.split(" # ").next().filter(is_closed).unwrap_or(line))
+}
+
 /// Returns true if a text may change its current folder.
 pub fn changes_folder(text: &[u8]) -> bool {
     let mut words = text.split(|byte| ends_word(*byte) || b"'\"`\\".contains(byte));

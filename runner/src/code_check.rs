@@ -36,24 +36,21 @@ impl CodeCheck {
         let all = scripts::code_of(words);
         self.variables.refuse_in(&all)?;
         all.iter().try_for_each(|code| {
-            code.lines().try_for_each(|line| self.refuse_own_path(&|| code.subject(), line))
+            self.refuse_own_path(&code.subject(), &Vec::from_iter(code.lines()).join("\n"))
         })
     }
 
     pub(crate) fn of_variables(&self, sent: &[(String, OsString)]) -> Result<(), Failure> {
         // A worker moves `PWD` into the mirror.
         let mut others = sent.iter().filter(|(name, _)| name != "PWD");
-        others.try_for_each(|(name, value)| {
-            self.refuse_own_path(&|| name.clone(), &value.to_string_lossy())
-        })
+        others.try_for_each(|(name, value)| self.refuse_own_path(name, &value.to_string_lossy()))
     }
 
-    fn refuse_own_path(&self, subject: &dyn Fn() -> String, text: &str) -> Result<(), Failure> {
+    fn refuse_own_path(&self, subject: &str, text: &str) -> Result<(), Failure> {
         let mut paths = self.own_paths.iter().map(|path| path.to_string_lossy());
         let Some(path) = paths.find(|path| has_path(text, path)) else { return Ok(()) };
         let text = format!(
-            "{} has the absolute path {path}, but workers have this folder elsewhere",
-            subject()
+            "{subject} has the absolute path {path}, but workers have this folder elsewhere"
         );
         Err(Failure::usage(text).hint(
             "write a relative path; on a shared disk, --in-place works; if tasks mean their worker's own \

@@ -7,6 +7,7 @@
 mod allowed_gaps;
 mod appends;
 mod batch;
+mod code;
 mod code_check;
 mod databases;
 mod download;

@@ -103,7 +103,7 @@ pub(crate) fn refuse_absolute_search(
 fn activated_venv(flags: &Run) -> Option<PathBuf> {
     let text = scripts::texts_of(&items::command_of(flags)).join(&b'\n');
     let text = String::from_utf8_lossy(&text).replace(['"', '\''], "");
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let lines = node::shell::lines_without_comments(&text);
     let mut commands = lines.flat_map(|line| line.split([';', '&', '|']));
     commands.find_map(|command| {
         let (before, _) = command.split_once("/bin/activate")?;

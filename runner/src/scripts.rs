@@ -1,4 +1,4 @@
-//! Reads the scripts that a command names.
+//! Finds the scripts that a command names, and those that they name in turn.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use node::shell::{self, Reader};
 
+use crate::code::Code;
 use crate::functions;
 use crate::named::named_in;
 
@@ -19,13 +20,6 @@ const SCRIPTS: usize = 256;
 
 /// Those of scripts, and of the settings that may name their files.
 const ENDINGS: &str = "R awk cfg ini jl js json lua php pl py rb sh toml yaml yml";
-
-pub(crate) struct Code {
-    /// `None` for the command and its functions.
-    pub(crate) path: Option<PathBuf>,
-    pub(crate) text: String,
-    pub(crate) is_of_shell: bool,
-}
 
 /// Returns the text of a file, if it may be a script in any language.
 pub(crate) fn text_of(path: &Path) -> Option<String> {
@@ -111,29 +105,6 @@ fn has_shebang(path: &Path) -> bool {
 }
 
 impl Code {
-    pub(crate) fn typed(text: &[u8], is_of_shell: bool) -> Code {
-        Code { path: None, text: String::from_utf8_lossy(text).into_owned(), is_of_shell }
-    }
-
-    /// Returns its name for a message.
-    pub(crate) fn subject(&self) -> String {
-        self.path.as_ref().map_or("the command".to_owned(), |path| format!("{path:?}"))
-    }
-
-    /// Leaves out the comments.
-    pub(crate) fn lines(&self) -> impl Iterator<Item = &str> {
-        // Behind an open quote, the sign begins no comment.
-        let is_closed =
-            |code: &&str| ['"', '\''].iter().all(|it| code.matches(*it).count() % 2 == 0);
-        let lines = self.text.lines().filter(|line| !line.trim_start().starts_with('#'));
-        lines.map(move |line| line.split(" # ").next().filter(is_closed).unwrap_or(line))
-    }
-
-    fn words(&self) -> impl Iterator<Item = &str> {
-        let is_break = |letter: char| letter.is_whitespace() || ";|&()<>`'\"".contains(letter);
-        self.lines().flat_map(move |line| line.split(is_break)).filter(|word| !word.is_empty())
-    }
-
     /// Returns what it may call, from the current folder or from its own.
     fn calls(&self) -> Vec<Call> {
         let is_python =
@@ -169,21 +140,6 @@ impl Code {
             }
         }
         call
-    }
-
-    /// Returns true if it may copy or pack a folder as a whole.
-    pub(crate) fn copies_folders(&self) -> bool {
-        let copies = |line: &str| {
-            let words = Vec::from_iter(
-                line.split(|letter: char| !letter.is_alphanumeric() && !"-_".contains(letter)),
-            );
-            let has = |word: &str| words.contains(&word);
-            let is_recursive =
-                |word: &&str| word.starts_with('-') && word.contains(['r', 'R', 'a']);
-            ["copytree", "make_archive", "rsync", "tar", "tarfile"].into_iter().any(has)
-                || (has("cp") || has("zip")) && words.iter().any(is_recursive)
-        };
-        self.lines().any(copies)
     }
 }
 

@@ -23,6 +23,7 @@ use terminal::failure::{Context, Failure};
 use terminal::output::progress::RemoteBar;
 
 use crate::allowed_gaps::AllowedGaps;
+use crate::code::Code;
 use crate::code_check::{CodeCheck, runs_its_items};
 use crate::download::Download;
 use crate::flags::Run;
@@ -438,7 +439,7 @@ fn selection_of(flags: &Run, folder: &Path) -> Result<Selection, Failure> {
     selection.included = included(flags, folder).collect();
     selection.add_included()?;
     // A script may compute the name of the folder that it copies.
-    if scripts::called_by(&items::command_of(flags)).iter().any(scripts::Code::copies_folders) {
+    if scripts::called_by(&items::command_of(flags)).iter().any(Code::copies_folders) {
         selection.note_unnamed_in_subfolders();
     }
     // A hidden path may be named only so that it comes back.

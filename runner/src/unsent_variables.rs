@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use node::shell::{self, Quoting};
 use terminal::failure::Failure;
 
-use crate::scripts::Code;
+use crate::code::Code;
 
 /// They describe a machine or an account, so a task means those of its worker.
 const OF_WORKER: &str = "_ CONDA_PREFIX CUDA_DEVICE_ORDER CUDA_VISIBLE_DEVICES DISPLAY HOME HOSTNAME LANG \

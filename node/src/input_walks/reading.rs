@@ -97,8 +97,8 @@ impl Reading<'_> {
                 words.iter().any(|word| word.contains("/..") && is_input(word));
             let of_plain = after(&words, "readlink").filter(|rest| !follows_all_links(rest));
             self.found.needs_links |= of_plain.into_iter().flatten().any(is_input);
-            let locked =
-                after(&words, "flock").and_then(|rest| rest.iter().find(|it| !it.starts_with('-')));
+            let is_lock = |word: &&&str| !word.starts_with('-') && word.parse::<f64>().is_err();
+            let locked = after(&words, "flock").and_then(|rest| rest.iter().find(is_lock));
             self.found.locks_input |= locked.is_some_and(is_input);
             self.found.makes_hard_links |= makes_hard_link(&words);
             self.found.replaced.extend(replaced_by(&words).iter().flat_map(|word| locate(word)));

@@ -1,5 +1,7 @@
 //! Splits a script roughly into commands and words. It drops the quotes, so that it also sees the code of inner shells.
 
+use crate::shell::lines_without_comments;
+
 /// The variable that names the folder of inputs.
 pub const FOLDER: &str = "REMUDA_INPUTS";
 
@@ -23,12 +25,7 @@ pub(super) fn plain(text: &str) -> String {
     let text = text.replace("\\\n", " ").replace("\\(", " ").replace("\\)", " ");
     let text = text.replace("$(pwd)", ".").replace("$PWD", ".");
     let text = text.replace(&format!("${{{FOLDER}}}"), &format!("${FOLDER}"));
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#')).map(|line| {
-        // Behind an open quote, the sign begins no comment.
-        let is_closed =
-            |code: &&str| ['"', '\''].iter().all(|it| code.matches(*it).count() % 2 == 0);
-        line.split(" # ").next().filter(is_closed).unwrap_or(line)
-    });
+    let lines = lines_without_comments(&text);
     let lines = lines
         .map(|line| Vec::from_iter(without_patterns(line).split(' ').map(plain_word)).join(" "));
     let text =

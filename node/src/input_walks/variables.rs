@@ -135,11 +135,12 @@ impl Variables {
     /// A loop may repeat it, so an argument may then be any that was further back.
     fn shift(&mut self, count: u32) {
         let is_numbered = |name: &String, _: &mut _| name.parse::<u32>().is_ok_and(|it| it > 0);
-        for (name, paths) in Vec::from_iter(self.paths.extract_if(.., is_numbered)) {
-            for position in 1..=name.parse().unwrap_or(0_u32).saturating_sub(count) {
-                let name = position.to_string();
-                self.set(&name, [self.value_of(&name), &paths].concat());
-            }
+        let old = BTreeMap::from_iter(self.paths.extract_if(.., is_numbered));
+        let last = old.keys().flat_map(|name| name.parse::<u32>()).max().unwrap_or(0);
+        for position in (1..=last.saturating_sub(count)).rev() {
+            let shifted = old.get(&(position + count).to_string()).map_or(&[][..], Vec::as_slice);
+            let further_back = self.value_of(&(position + 1).to_string());
+            self.set(&position.to_string(), [shifted, further_back].concat());
         }
     }
 

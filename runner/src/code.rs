@@ -1,0 +1,46 @@
+//! The text of a command, a function or a script.
+
+use std::path::PathBuf;
+
+pub(crate) struct Code {
+    /// `None` for the command and its functions.
+    pub(crate) path: Option<PathBuf>,
+    pub(crate) text: String,
+    pub(crate) is_of_shell: bool,
+}
+
+impl Code {
+    pub(crate) fn typed(text: &[u8], is_of_shell: bool) -> Code {
+        Code { path: None, text: String::from_utf8_lossy(text).into_owned(), is_of_shell }
+    }
+
+    /// Returns its name for a message.
+    pub(crate) fn subject(&self) -> String {
+        self.path.as_ref().map_or("the command".to_owned(), |path| format!("{path:?}"))
+    }
+
+    /// Leaves out the comments.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = &str> {
+        node::shell::lines_without_comments(&self.text)
+    }
+
+    pub(crate) fn words(&self) -> impl Iterator<Item = &str> {
+        let is_break = |letter: char| letter.is_whitespace() || ";|&()<>`'\"".contains(letter);
+        self.lines().flat_map(move |line| line.split(is_break)).filter(|word| !word.is_empty())
+    }
+
+    /// Returns true if it may copy or pack a folder as a whole.
+    pub(crate) fn copies_folders(&self) -> bool {
+        let copies = |line: &str| {
+            let words = Vec::from_iter(
+                line.split(|letter: char| !letter.is_alphanumeric() && !"-_".contains(letter)),
+            );
+            let has = |word: &str| words.contains(&word);
+            let is_recursive =
+                |word: &&str| word.starts_with('-') && word.contains(['r', 'R', 'a']);
+            ["copytree", "make_archive", "rsync", "tar", "tarfile"].into_iter().any(has)
+                || (has("cp") || has("zip")) && words.iter().any(is_recursive)
+        };
+        self.lines().any(copies)
+    }
+}
