@@ -242,6 +242,7 @@ impl PerTaskInputs {
                     own.placeholder_path.clone_from(&at);
                 } else {
                     copy(&own.path, &at, None, cancel)?;
+                    copy_attributes_of_input(&own.path, &at)?;
                     dates.backdate(&at)?;
                 }
                 own.path = at;
