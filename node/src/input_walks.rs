@@ -57,8 +57,8 @@ pub struct Walks {
     reads_links: bool,
     /// True if an input gets a plain `readlink`, which fails for anything but a link.
     needs_links: bool,
-    /// True if an input gets a `flock`, which a copy or a private layer would not share with other tasks.
-    pub locks_input: bool,
+    /// The paths among the inputs that get a `flock`.
+    locked: Vec<String>,
     /// True if the text starts a program that might ask where a link leads.
     starts_other_program: bool,
     /// True if the text copies an input folder, and removes a folder. `cp -r` copies a link as such, but
@@ -105,6 +105,19 @@ impl Walks {
         self.replaced.iter().any(|path| Pattern::new(path).matches(name.as_bytes()))
     }
 
+    /// Returns true if the text locks this input, something in it, or a folder around it. A copy or a private
+    /// layer would not share that lock with other tasks.
+    #[must_use]
+    pub fn locks(&self, name: &str) -> bool {
+        self.locked.iter().any(|path| {
+            let mut parts = path.split('/').filter(|part| !part.is_empty()).zip(name.split('/'));
+            // A part with a variable may be any name.
+            parts.all(|(locked, part)| {
+                locked.contains('$') || Pattern::new(locked).matches(part.as_bytes())
+            })
+        })
+    }
+
     /// Decides between an input and a link to it.
     #[must_use]
     pub fn need_of(&self, input: Input<'_>) -> Need {
@@ -117,7 +130,7 @@ impl Walks {
         };
         if self.reach(name, target) && !may_read_link {
             Need::Real
-        } else if has_own_name || self.needs_links || self.locks_input {
+        } else if has_own_name || self.needs_links || self.locks(name) {
             Need::Link
         } else {
             Need::Either
@@ -226,9 +239,13 @@ fn follows_all_links(arguments: &[&str]) -> bool {
         || arguments.iter().any(|word| word.starts_with("--canonicalize"))
 }
 
-fn is_recursive(arguments: &[&str]) -> bool {
+/// Returns true if these arguments of `cp`, `rm`, `rsync` or `zip` take whole folders.
+#[must_use]
+pub fn is_recursive(arguments: &[&str]) -> bool {
     ['r', 'R', 'a'].into_iter().any(|letter| has_flag(arguments, letter))
-        || arguments.iter().any(|word| ["--recursive", "--archive"].contains(word))
+        || arguments
+            .iter()
+            .any(|word| ["--recursive", "--archive", "--recurse-paths"].contains(word))
 }
 
 /// Returns the arguments of a program that would remove a link among them, or put a file in its place.

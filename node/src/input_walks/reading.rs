@@ -12,7 +12,7 @@ use super::{FOLDER, Walk, Walks, follows_all_links, is_recursive, makes_hard_lin
 const CALLS: usize = 64;
 
 /// A shell's script that a command names.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Script {
     /// The last part of its path.
     pub name: String,
@@ -34,11 +34,23 @@ struct Reading<'a> {
 impl Walks {
     #[must_use]
     pub fn of(text: &str) -> Walks {
-        Walks::with_scripts(text, &[])
+        Walks::read(text, &[])
     }
 
+    /// `supplied` is the job's own script, and `named` are those that the others name.
     #[must_use]
-    pub fn with_scripts(command: &str, scripts: &[Script]) -> Walks {
+    pub fn with_scripts(command: &str, supplied: Option<Script>, named: Vec<Script>) -> Walks {
+        let mut scripts = Vec::from_iter(supplied);
+        let without_named = Walks::read(command, &scripts);
+        if named.is_empty() {
+            return without_named;
+        }
+        scripts.extend(named);
+        // A link somewhere in a named script is not worth a copy of a large input.
+        Walks { makes_hard_links: without_named.makes_hard_links, ..Walks::read(command, &scripts) }
+    }
+
+    fn read(command: &str, scripts: &[Script]) -> Walks {
         let texts = scripts.iter().map(|script| script.text.as_str());
         let text = Vec::from_iter([command].into_iter().chain(texts)).join("\n");
         let mut bodies = functions_in(&text);
@@ -99,7 +111,7 @@ impl Reading<'_> {
             self.found.needs_links |= of_plain.into_iter().flatten().any(is_input);
             let is_lock = |word: &&&str| !word.starts_with('-') && word.parse::<f64>().is_err();
             let locked = after(&words, "flock").and_then(|rest| rest.iter().find(is_lock));
-            self.found.locks_input |= locked.is_some_and(is_input);
+            self.found.locked.extend(locked.into_iter().flat_map(|word| locate(word)));
             self.found.makes_hard_links |= makes_hard_link(&words);
             self.found.replaced.extend(replaced_by(&words).iter().flat_map(|word| locate(word)));
             self.found.walks.extend(Walk::of(&words, &locate));

@@ -163,7 +163,7 @@ fn a_walk_of_an_argument_reaches_only_the_input_that_its_script_or_function_gets
         ),
         ("again() { again $1; again $1; }; again $REMUDA_INPUTS/ref", false),
     ] {
-        let walks = Walks::with_scripts(text, &scripts);
+        let walks = Walks::with_scripts(text, None, scripts.to_vec());
         assert_eq!(walks.reach("ref", Target::Folder), wanted, "{text}");
     }
 }
@@ -250,5 +250,21 @@ fn any_search_misses_a_folder_unless_a_slash_follows_it() {
         ("echo \"cannot find $REMUDA_INPUTS/in/ref\"; die \"Can't find $REMUDA_INPUTS\"", false),
     ] {
         assert_eq!(Walks::of(text).reach("in/ref", Target::Folder), wanted, "{text}");
+    }
+}
+
+#[test]
+fn a_lock_concerns_only_the_inputs_that_it_may_lie_in_or_around() {
+    for (locked, wanted) in [
+        ("$REMUDA_INPUTS/in/ref", true),
+        ("-w 5 $REMUDA_INPUTS/in/ref/deep/lock", true),
+        ("$REMUDA_INPUTS/in", true),
+        ("$REMUDA_INPUTS/$folder/r*", true),
+        ("$REMUDA_INPUTS/in/reference", false),
+        ("$REMUDA_INPUTS/other/in/ref", false),
+        ("/tmp/in/ref", false),
+    ] {
+        let walks = Walks::of(&format!("flock {locked} cat $REMUDA_INPUTS/in/ref"));
+        assert_eq!(walks.locks("in/ref"), wanted, "{locked}");
     }
 }

@@ -156,5 +156,5 @@ pub(super) fn has_flag(words: &[&str], letter: char) -> bool {
 
 pub(super) fn has_letter(word: &str, letter: char) -> bool {
     let letters = word.strip_prefix('-').unwrap_or(word);
-    letters.chars().all(char::is_alphabetic) && letters.contains(letter)
+    letters.chars().all(char::is_alphanumeric) && letters.contains(letter)
 }

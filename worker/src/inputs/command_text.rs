@@ -44,14 +44,10 @@ pub(super) fn walks_of(spec: &JobSpec, program: Option<&Path>, inputs: &Path) ->
     let arguments = arguments.iter().map(|word| String::from_utf8_lossy(word));
     let words = Vec::from_iter([called].into_iter().chain(arguments));
     let command = with_paths_of_shared(&line_of(&words), shared.map(|input| input.name.as_str()));
-    let mut scripts = Vec::new();
+    let supplied = program.map(text_of).transpose()?;
     let mut unread = vec![format!("./{command}")];
-    if let Some(program) = program {
-        let text = text_of(program)?;
-        unread.push(text.clone());
-        scripts.push(Script { name: SUPPLIED.to_owned(), text });
-    }
-    let without_named = Walks::with_scripts(&command, &scripts);
+    unread.extend(supplied.clone());
+    let mut scripts = Vec::new();
     let mut seen = BTreeSet::new();
     while let Some(naming) = unread.pop() {
         for named in files_named_in(&naming, spec, inputs) {
@@ -66,13 +62,8 @@ pub(super) fn walks_of(spec: &JobSpec, program: Option<&Path>, inputs: &Path) ->
             }
         }
     }
-    if seen.is_empty() {
-        return Ok(without_named);
-    }
-    let mut walks = Walks::with_scripts(&command, &scripts);
-    // A link somewhere in a named script is not worth a copy of a large input.
-    walks.makes_hard_links = without_named.makes_hard_links;
-    Ok(walks)
+    let supplied = supplied.map(|text| Script { name: SUPPLIED.to_owned(), text });
+    Ok(Walks::with_scripts(&command, supplied, scripts))
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

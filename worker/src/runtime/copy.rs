@@ -110,19 +110,19 @@ pub(super) fn copy(
     give(to, user)
 }
 
-/// Gives a copy the modes and times of its original. An index must not look older than its file.
-pub(super) fn copy_attributes(from: &Path, to: &Path) -> io::Result<()> {
-    each_pair(from, to, &|original, copy| {
-        copy.set_modified(original.modified()?)?;
-        copy.set_permissions(original.permissions())
-    })
+/// The modes of the folders in a copy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Folders {
+    AsOriginal,
+    /// A task can then remove what `cp -r` makes of them.
+    Writable,
 }
 
-/// Works like [`copy_attributes`], but leaves folders writable. A task can then remove what `cp -r` makes of them.
-pub(super) fn copy_attributes_of_input(from: &Path, to: &Path) -> io::Result<()> {
+/// Gives a copy the modes and times of its original. An index must not look older than its file.
+pub(super) fn copy_attributes(from: &Path, to: &Path, folders: Folders) -> io::Result<()> {
     each_pair(from, to, &|original, copy| {
         copy.set_modified(original.modified()?)?;
-        let added = if original.is_dir() { OWN_FOLDER } else { 0 };
+        let added = if original.is_dir() && folders == Folders::Writable { OWN_FOLDER } else { 0 };
         copy.set_permissions(Permissions::from_mode(original.mode() | added))
     })
 }

@@ -12,7 +12,7 @@ use proto::ids::TaskIndex;
 use proto::tree::ModificationTime;
 
 use super::cancel::Cancel;
-use super::copy::{copy, copy_attributes_of_input, give, has_like_copy, is_small, make_folder};
+use super::copy::{Folders, copy, copy_attributes, give, has_like_copy, is_small, make_folder};
 use super::folder::TaskFolder;
 use super::input_mounts::is_folder;
 use super::per_task_inputs::{PerTaskInputs, TaskInput, runs_as_root};
@@ -135,13 +135,13 @@ impl InputSearch<'_> {
             // No mode keeps root from writing to it.
             runs_as_root(folder)
         } else {
-            name != STDIN_INPUT && self.is_copied_for_links(&path)
+            name != STDIN_INPUT && self.is_copied_for_links(&name, &path)
         };
         if needs_copy && !view.spec.description.writable_inputs {
             let private = destination.join(path.file_name().unwrap_or_default());
             make_folder(&destination)
                 .and_then(|()| copy(&path, &private, None, cancel))
-                .and_then(|()| copy_attributes_of_input(&path, &private))
+                .and_then(|()| copy_attributes(&path, &private, Folders::Writable))
                 .map_err(|error| cannot_copy(&name, &error, cancel))?;
             path = private;
         }
@@ -151,14 +151,14 @@ impl InputSearch<'_> {
 
     /// Returns true if a task gets a copy of a mounted `job:` input, so that it can make hard links. Those
     /// do not cross mounts, and Linux refuses them to the files of another user.
-    fn is_copied_for_links(&self, input: &Path) -> bool {
+    fn is_copied_for_links(&self, name: &str, input: &Path) -> bool {
         let InputSearch { provider, view, folder, .. } = *self;
         // One among the common inputs spares the task a folder of its own.
         let stays_common = !(view.walks.makes_hard_links && provider.is_in_mount(input));
         let is_in_its_place =
             input.starts_with(folder.path()) || input.starts_with(&view.inputs) && stays_common;
         let may_link = folder.user().is_none() || runs_as_root(folder);
-        let is_harmless = || !view.walks.locks_input && has_like_copy(input, folder.path());
+        let is_harmless = || !view.walks.locks(name) && has_like_copy(input, folder.path());
         may_link
             && !is_in_its_place
             && view.spec.options.checkpoint.is_none()

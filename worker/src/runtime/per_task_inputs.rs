@@ -17,7 +17,7 @@ use rustix::process::geteuid;
 
 use super::baseline::FOR_INPUTS;
 use super::cancel::Cancel;
-use super::copy::{OWN_FOLDER, copy, copy_attributes_of_input, has_like_copy, is_small};
+use super::copy::{Folders, OWN_FOLDER, copy, copy_attributes, has_like_copy, is_small};
 use super::folder::TaskFolder;
 use super::input_mounts::{InputMounts, is_folder};
 use crate::inputs::dates::Dates;
@@ -69,12 +69,13 @@ impl PerTaskInputs {
         mounts: &mut InputMounts,
     ) -> io::Result<()> {
         let options = &view.spec.options;
-        if !may_change_inputs(view, folder) || view.walks.locks_input {
+        if !may_change_inputs(view, folder) {
             return Ok(());
         }
         for (number, own) in self.0.iter_mut().enumerate() {
             let is_result = options.results.iter().any(|input| input.name == own.name);
-            if is_result && !own.is_copy && own.name != STDIN_INPUT {
+            if is_result && !own.is_copy && own.name != STDIN_INPUT && !view.walks.locks(&own.name)
+            {
                 own.path = mounts
                     .make_writable(&own.path, &folder.path().join(format!("layer-{number}")))?;
                 own.placeholder_path.clone_from(&own.path);
@@ -228,7 +229,8 @@ impl PerTaskInputs {
             if need != Need::Real && !is_cheap() {
                 return symlink(input, at);
             }
-            copy(input, &at, None, cancel).and_then(|()| copy_attributes_of_input(input, &at))
+            copy(input, &at, None, cancel)
+                .and_then(|()| copy_attributes(input, &at, Folders::Writable))
         };
         for name in &common {
             show(name, &view.inputs.join(name), need_of_common(view, name))?;
@@ -242,7 +244,7 @@ impl PerTaskInputs {
                     own.placeholder_path.clone_from(&at);
                 } else {
                     copy(&own.path, &at, None, cancel)?;
-                    copy_attributes_of_input(&own.path, &at)?;
+                    copy_attributes(&own.path, &at, Folders::Writable)?;
                     dates.backdate(&at)?;
                 }
                 own.path = at;

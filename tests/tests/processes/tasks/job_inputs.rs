@@ -233,6 +233,18 @@ fn small_inputs_keep_the_order_of_the_mount_and_share_their_locks() {
     );
 }
 
+#[test]
+fn the_lock_of_one_input_leaves_the_others_writable_and_real() {
+    if !has(Need::Root) {
+        return;
+    }
+    with_results().prints(
+        r#"echo >lock; echo 'find $REMUDA_INPUTS/p -type f -name packed | wc -l' >unseen
+        run --input lock --input p=job:made/0 --env HERE=$PWD -- sh -ec 'flock $REMUDA_INPUTS/lock gunzip $REMUDA_INPUTS/p/packed.gz; sh $HERE/unseen'"#,
+        "1\n",
+    );
+}
+
 fn with_ordinary_worker(way: &str) -> Lab {
     let mut lab = Lab::start(1, Equipment::default());
     lab.site.stop("worker-1", Signal::TERM);
