@@ -123,9 +123,8 @@ impl Client {
         if of_results == Some(Defect::Lost) {
             return Ok(of_results);
         }
-        if matches!(options.start, Start::InPlace(_))
-            && self.has_notice(equal, Code::ChangedProgram)?
-        {
+        let notices = self.notice_codes_of_job(equal)?;
+        if matches!(options.start, Start::InPlace(_)) && notices.contains(&Code::ChangedProgram) {
             return Ok(Some(Defect::ProgramChanged));
         }
         if self.has_dropped_wanted_files(equal, new)? {
@@ -150,7 +149,7 @@ impl Client {
         if self.has_cut_stdout(equal, Lineage::ALL)? {
             return Ok(Some(Defect::CutOutput));
         }
-        if self.has_notice(equal, Code::FullDisk)? {
+        if notices.contains(&Code::FullDisk) {
             return Ok(Some(Defect::FullDisk));
         }
         Ok(of_results)

@@ -92,29 +92,52 @@ impl Client {
         Ok(notes)
     }
 
-    /// Reads all tasks, because the masters' sample may lack the one that has it.
-    pub(crate) fn has_notice(&self, whole: &Lineage, code: Code) -> Result<bool, ClientError> {
-        if whole.counted_parts().all(|(_, part)| part.entry.noticed_count == 0) {
-            return Ok(false);
+    /// Returns the codes of the notices of all tasks.
+    pub(crate) fn notice_codes_of_job(&self, whole: &Lineage) -> Result<Vec<Code>, ClientError> {
+        let mut tasks = Vec::new();
+        for (position, part) in whole.counted_parts() {
+            if part.entry.noticed_count == 0 {
+                continue;
+            }
+            let sample = self.details(part.id())?.noticed;
+            if (sample.len() as u64) < part.entry.noticed_count {
+                // The masters' sample may lack the only task with some notice.
+                return self.notice_codes_in(whole, Lineage::ALL);
+            }
+            tasks.extend(counted_tasks(whole, position, &sample));
         }
-        let mut sections = self.sections_in(whole, Lineage::ALL);
+        tasks.sort_by_key(|task| task.start);
+        if tasks.is_empty() { Ok(Vec::new()) } else { self.notice_codes_in(whole, &tasks) }
+    }
+
+    fn notice_codes_in(
+        &self,
+        whole: &Lineage,
+        tasks: &[Range<u64>],
+    ) -> Result<Vec<Code>, ClientError> {
+        let mut codes = BTreeSet::new();
+        let mut sections = self.sections_in(whole, tasks);
         while let Some(section) = sections.next_section()? {
             for task in section.outputs_with_notices()? {
-                if self.notice_codes(&task.outputs)?.contains(&code) {
-                    return Ok(true);
-                }
+                codes.extend(self.notice_codes(&task.outputs)?);
             }
         }
-        Ok(false)
+        Ok(Vec::from_iter(codes))
     }
 
     pub(crate) fn notice_codes(&self, outputs: &[Output]) -> Result<Vec<Code>, ClientError> {
-        let Some(stderr) = outputs.iter().find(|output| output.kind == OutputKind::Stderr) else {
-            return Ok(Vec::new());
-        };
+        let Some(stderr) = stderr_among(outputs) else { return Ok(Vec::new()) };
+        Ok(self.notices_in(stderr)?.into_iter().map(|notice| notice.code).collect())
+    }
+
+    fn notices_in(&self, stderr: &Output) -> Result<Vec<Notice>, ClientError> {
         let start = output_length(stderr).saturating_sub(END_BYTES);
         let end = self.read_output_piece(stderr, start)?;
-        Ok(last_notices(&end).map(|line| read_notice(&line).0).collect())
+        let notices = last_notices(&end).map(|line| {
+            let (code, text) = read_notice(&line);
+            Notice { text: plain(text.as_bytes()), code }
+        });
+        Ok(notices.collect())
     }
 
     fn tally(&self, whole: &Lineage) -> Result<Tally, ClientError> {
@@ -133,8 +156,7 @@ impl Client {
                 continue;
             }
             // A retry may have replaced some of them. We take the sample's share for that of all.
-            let counted = sample.iter().filter_map(|run| whole.counted_number(position, run.start));
-            let counted = Vec::from_iter(counted.map(|task| task..task + 1));
+            let counted = counted_tasks(whole, position, &sample);
             let sample_size = sample.len() as u64;
             let task_count =
                 noticed_count.max(sample_size) * counted.len() as u64 / sample_size.max(1);
@@ -159,17 +181,13 @@ impl Client {
             && let Some(section) = sections.next_section()?
         {
             for task in section.outputs_with_notices()? {
-                let stderr = task.outputs.iter().find(|output| output.kind == OutputKind::Stderr);
+                let stderr = stderr_among(&task.outputs);
                 let Some(stderr) = stderr.filter(|_| byte_count < READ_BYTES) else { continue };
-                let length = output_length(stderr);
-                let end = self.read_output_piece(stderr, length.saturating_sub(END_BYTES))?;
-                for line in last_notices(&end) {
-                    let (code, text) = read_notice(&line);
-                    let notice = Notice { text: plain(text.as_bytes()), code };
+                for notice in self.notices_in(stderr)? {
                     found.entry(notice).or_default().insert(task.task_index);
                 }
                 read_count += 1;
-                byte_count += length.min(BLOCK_BYTES as u64);
+                byte_count += output_length(stderr).min(BLOCK_BYTES as u64);
             }
             byte_count += section.byte_count();
         }
@@ -231,6 +249,16 @@ impl Tally {
         }
         notes
     }
+}
+
+/// Returns the tasks of one part's sample that still count, by their numbers in the whole job.
+fn counted_tasks(whole: &Lineage, position: usize, sample: &[Range<u64>]) -> Vec<Range<u64>> {
+    let counted = sample.iter().filter_map(|run| whole.counted_number(position, run.start));
+    counted.map(|task| task..task + 1).collect()
+}
+
+fn stderr_among(outputs: &[Output]) -> Option<&Output> {
+    outputs.iter().find(|output| output.kind == OutputKind::Stderr)
 }
 
 fn count_of(count: u64, noun: &str) -> String {
