@@ -2,6 +2,9 @@
 
 use std::path::PathBuf;
 
+use node::input_walks::is_recursive;
+use node::shell::ends_word;
+
 pub(crate) struct Code {
     /// `None` for the command and its functions.
     pub(crate) path: Option<PathBuf>,
@@ -25,7 +28,8 @@ impl Code {
     }
 
     pub(crate) fn words(&self) -> impl Iterator<Item = &str> {
-        let is_break = |letter: char| letter.is_whitespace() || ";|&()<>`'\"".contains(letter);
+        let is_break =
+            |letter: char| u8::try_from(letter).is_ok_and(ends_word) || "`'\"".contains(letter);
         self.lines().flat_map(move |line| line.split(is_break)).filter(|word| !word.is_empty())
     }
 
@@ -36,10 +40,8 @@ impl Code {
                 line.split(|letter: char| !letter.is_alphanumeric() && !"-_".contains(letter)),
             );
             let has = |word: &str| words.contains(&word);
-            let is_recursive =
-                |word: &&str| word.starts_with('-') && word.contains(['r', 'R', 'a']);
             ["copytree", "make_archive", "rsync", "tar", "tarfile"].into_iter().any(has)
-                || (has("cp") || has("zip")) && words.iter().any(is_recursive)
+                || (has("cp") || has("zip")) && is_recursive(&words)
         };
         self.lines().any(copies)
     }

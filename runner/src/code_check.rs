@@ -8,7 +8,7 @@ use terminal::failure::Failure;
 
 use crate::flags::Run;
 use crate::paths::typed_path_of;
-use crate::scripts;
+use crate::scripts::CommandCode;
 use crate::unsent_variables::UnsentVariables;
 
 pub(crate) struct CodeCheck {
@@ -31,9 +31,8 @@ impl CodeCheck {
         }
     }
 
-    /// Also reads the functions and scripts that the words name.
-    pub(crate) fn of_command(&self, words: &[Vec<u8>]) -> Result<(), Failure> {
-        let all = scripts::code_of(words);
+    pub(crate) fn of_command(&self, command: &CommandCode) -> Result<(), Failure> {
+        let all = Vec::from_iter(command.all());
         self.variables.refuse_in(&all)?;
         all.iter().try_for_each(|code| {
             self.refuse_own_path(&code.subject(), &Vec::from_iter(code.lines()).join("\n"))

@@ -1,14 +1,13 @@
 //! Finds out whether a worker would start the same program as the user's shell.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::File;
-use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use terminal::failure::Failure;
 
 use crate::flags::Run;
+use crate::scripts::CommandCode;
 use crate::template::BUILT_IN;
 use crate::{functions, items, scripts};
 
@@ -64,10 +63,7 @@ pub(crate) fn hint_for_unknown(flags: &Run) -> Option<String> {
 }
 
 fn is_bare_script(file: &Path) -> bool {
-    let mut start = [0; 2];
-    file.is_file()
-        && File::open(file).and_then(|mut file| file.read_exact(&mut start)).is_ok()
-        && !matches!(&start, b"#!" | b"\x7fE")
+    scripts::magic_of(file).is_some_and(|magic| !matches!(&magic, b"#!" | b"\x7fE"))
 }
 
 /// Fails if tasks in a mirror would look for programs under the absolute path of the current folder. Without
@@ -75,11 +71,12 @@ fn is_bare_script(file: &Path) -> bool {
 pub(crate) fn refuse_absolute_search(
     flags: &Run,
     folder: &Path,
+    command: &CommandCode,
     variables: &[(String, OsString)],
 ) -> Result<(), Failure> {
     const HINT: &str = "name the program by a relative path, as in --include venv venv/bin/python; \
                         on a shared disk, --in-place works";
-    if let Some(venv) = activated_venv(flags) {
+    if let Some(venv) = activated_venv(flags, command) {
         let text = format!("`activate` has the absolute path of {venv:?}, which workers lack");
         return Err(Failure::usage(text).hint(HINT));
     }
@@ -100,9 +97,8 @@ pub(crate) fn refuse_absolute_search(
 }
 
 /// Returns a venv that travels with the tasks, if the command or its scripts may activate it.
-fn activated_venv(flags: &Run) -> Option<PathBuf> {
-    let text = scripts::texts_of(&items::command_of(flags)).join(&b'\n');
-    let text = String::from_utf8_lossy(&text).replace(['"', '\''], "");
+fn activated_venv(flags: &Run, command: &CommandCode) -> Option<PathBuf> {
+    let text = Vec::from_iter(command.shell_texts()).join("\n").replace(['"', '\''], "");
     let lines = node::shell::lines_without_comments(&text);
     let mut commands = lines.flat_map(|line| line.split([';', '&', '|']));
     commands.find_map(|command| {

@@ -1,5 +1,6 @@
 //! Finds the scripts that a command names, and those that they name in turn.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::File;
@@ -37,26 +38,43 @@ fn looks_like_shell(path: &Path, text: &str) -> bool {
     has_shell_line || path.extension().is_some_and(|it| it == "sh")
 }
 
-/// Returns the words of a command, and the texts of the functions and shell scripts that it names.
-pub(crate) fn texts_of(typed: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    let of_shell = called_by(typed).into_iter().filter(|code| code.is_of_shell);
-    typed.iter().cloned().chain(of_shell.map(|code| code.text.into_bytes())).collect()
+/// A command, and the code that it calls. That is read once, and only for a run on a cluster.
+pub(crate) struct CommandCode {
+    typed: Vec<Code>,
+    words: Vec<Vec<u8>>,
+    called: OnceCell<Vec<Code>>,
 }
 
-/// Returns a command's own code, and then that which it calls.
-pub(crate) fn code_of(typed: &[Vec<u8>]) -> Vec<Code> {
-    let own = typed.iter().enumerate().map(|(position, word)| {
-        // Among several words, a dollar sign is mostly text.
-        let is_of_shell = typed.len() == 1
-            || matches!(shell::reader_of(word, &typed[..position]), Some(Reader::Shell));
-        Code::typed(word, is_of_shell)
-    });
-    own.chain(called_by(typed)).collect()
+impl CommandCode {
+    pub(crate) fn of(words: &[Vec<u8>]) -> CommandCode {
+        let typed = words.iter().enumerate().map(|(position, word)| {
+            // Among several words, a dollar sign is mostly text.
+            let is_of_shell = words.len() == 1
+                || matches!(shell::reader_of(word, &words[..position]), Some(Reader::Shell));
+            Code::typed(word, is_of_shell)
+        });
+        CommandCode { typed: typed.collect(), words: words.to_vec(), called: OnceCell::new() }
+    }
+
+    pub(crate) fn called(&self) -> &[Code] {
+        self.called.get_or_init(|| called_by(&self.words))
+    }
+
+    /// Returns the command's own code, and then that which it calls.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Code> {
+        self.typed.iter().chain(self.called())
+    }
+
+    /// Returns the command's words, and the texts of the functions and shell scripts that it calls.
+    pub(crate) fn shell_texts(&self) -> impl Iterator<Item = &str> {
+        let of_shell = self.called().iter().filter(|code| code.is_of_shell);
+        self.typed.iter().chain(of_shell).map(|code| code.text.as_str())
+    }
 }
 
 /// Returns the functions, scripts, modules and settings that a command names, and those that these name in turn.
 /// A script that a shell sources comes before the others.
-pub(crate) fn called_by(typed: &[Vec<u8>]) -> Vec<Code> {
+fn called_by(typed: &[Vec<u8>]) -> Vec<Code> {
     let functions = functions::named_in(typed.to_vec()).into_values();
     let functions = Vec::from_iter(functions.map(OsString::into_encoded_bytes));
     let mut all = Vec::from_iter(functions.iter().map(|text| Code::typed(text, true)));
@@ -92,16 +110,19 @@ impl Call {
         let path = &self.path;
         let has_ending =
             path.extension().is_some_and(|ending| ENDINGS.split(' ').any(|it| ending == it));
-        let is_script = self.is_given_to_shell || has_ending || has_shebang(path);
+        let is_script = self.is_given_to_shell || has_ending || magic_of(path) == Some(*b"#!");
         let text = is_script.then(|| text_of(path)).flatten()?;
         let is_of_shell = self.is_given_to_shell || looks_like_shell(path, &text);
         Some(Code { path: Some(path.clone()), text, is_of_shell })
     }
 }
 
-fn has_shebang(path: &Path) -> bool {
-    let mut start = [0; 2];
-    File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok() && start == *b"#!"
+/// Returns the two bytes by which Linux tells how to start a file.
+pub(crate) fn magic_of(path: &Path) -> Option<[u8; 2]> {
+    let mut magic = [0; 2];
+    // To open a pipe would wait for its writer.
+    let file = path.is_file().then(|| File::open(path))?;
+    file.and_then(|mut file| file.read_exact(&mut magic)).ok().map(|()| magic)
 }
 
 impl Code {

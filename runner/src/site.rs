@@ -33,10 +33,11 @@ use crate::journal::writers::Writer;
 use crate::named::{Named, Source, named_in};
 use crate::paths::{is_hidden, relative, typed_path_of};
 use crate::patterns::matches_of;
+use crate::scripts::CommandCode;
 use crate::selection::Selection;
 use crate::tasks::{Naming, Task};
 use crate::upload::{NewTree, Upload};
-use crate::{batch, functions, items, partial_folders, program, scripts};
+use crate::{batch, functions, items, partial_folders, program};
 
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(10);
 const RECOUNT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
@@ -46,6 +47,7 @@ const LOCAL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
 
 pub(crate) struct Site<'a> {
     flags: &'a Run,
+    code: &'a CommandCode,
     pub(crate) folder: PathBuf,
     pub(crate) cluster: Cluster,
     pub(crate) slot_count: usize,
@@ -140,6 +142,24 @@ pub(crate) fn has_mirror(flags: &Run) -> bool {
     !flags.in_place && cluster_name(flags.cluster.clone()).is_some()
 }
 
+/// Refuses a command that needs more of this machine than tasks on a cluster get, if the run has one.
+pub(crate) fn check_for_cluster(
+    flags: &Run,
+    code: &CommandCode,
+    folder: &Path,
+) -> Result<(), Failure> {
+    if cluster_name(flags.cluster.clone()).is_none() {
+        return Ok(());
+    }
+    let variables = variables_of(flags)?;
+    if has_mirror(flags) {
+        program::refuse_absolute_search(flags, folder, code, &variables)?;
+    }
+    let check = CodeCheck::new(flags, folder, &variables);
+    check.of_command(code)?;
+    check.of_variables(&variables)
+}
+
 fn count_slots(cluster: &Cluster) -> Result<usize, Failure> {
     let nodes = cluster.client().nodes().or_fail()?;
     let workers = nodes.iter().filter(|node| node.role == Role::Worker);
@@ -147,14 +167,22 @@ fn count_slots(cluster: &Cluster) -> Result<usize, Failure> {
 }
 
 impl<'a> Site<'a> {
-    pub(crate) fn open(flags: &'a Run, folder: &Path) -> Result<Site<'a>, Failure> {
+    pub(crate) fn open(
+        flags: &'a Run,
+        code: &'a CommandCode,
+        folder: &Path,
+    ) -> Result<Site<'a>, Failure> {
         match cluster_name(flags.cluster.clone()) {
-            Some(name) => Site::of_cluster(flags, folder, &name),
-            None => Site::of_this_machine(flags, folder),
+            Some(name) => Site::of_cluster(flags, code, folder, &name),
+            None => Site::of_this_machine(flags, code, folder),
         }
     }
 
-    fn of_this_machine(flags: &'a Run, folder: &Path) -> Result<Site<'a>, Failure> {
+    fn of_this_machine(
+        flags: &'a Run,
+        code: &'a CommandCode,
+        folder: &Path,
+    ) -> Result<Site<'a>, Failure> {
         let Demands { run_name, cpu_milli_per_task, most_tasks, mut limits } = Demands::of(flags)?;
         if !flags.secret.is_empty() {
             return Err(Failure::usage("--secret needs a cluster")
@@ -175,6 +203,7 @@ impl<'a> Site<'a> {
         limits.resource(format!("{LOCAL_RUN_LABEL}{run_name}"), 1);
         Ok(Site {
             flags,
+            code,
             folder: folder.to_owned(),
             cluster: Cluster::at(servers.addresses.clone())?.with_timeout(LOCAL_TIMEOUT),
             slot_count: slot_count as usize,
@@ -185,15 +214,14 @@ impl<'a> Site<'a> {
         })
     }
 
-    fn of_cluster(flags: &'a Run, folder: &Path, name: &str) -> Result<Site<'a>, Failure> {
+    fn of_cluster(
+        flags: &'a Run,
+        code: &'a CommandCode,
+        folder: &Path,
+        name: &str,
+    ) -> Result<Site<'a>, Failure> {
         let Demands { run_name, most_tasks, mut limits, .. } = Demands::of(flags)?;
         let mut variables = variables_of(flags)?;
-        if has_mirror(flags) {
-            program::refuse_absolute_search(flags, folder, &variables)?;
-        }
-        let check = CodeCheck::new(flags, folder, &variables);
-        check.of_command(&items::command_of(flags))?;
-        check.of_variables(&variables)?;
         if variables.iter().all(|(name, _)| name != "PWD") {
             variables.extend(typed_path_of(folder).map(|typed| ("PWD".to_owned(), typed.into())));
         }
@@ -206,13 +234,14 @@ impl<'a> Site<'a> {
         }
         let cluster = cluster.without_timeout();
         let kind = if has_mirror(flags) {
-            mirrored(flags, folder, &variables, &cluster, name)?
+            mirrored(flags, code, folder, &variables, &cluster, name)?
         } else {
             Kind::InPlace
         };
         let recount_due = most_tasks.is_none().then(|| Instant(0) + RECOUNT_INTERVAL);
         Ok(Site {
             flags,
+            code,
             folder: folder.to_owned(),
             cluster,
             slot_count,
@@ -243,7 +272,7 @@ impl<'a> Site<'a> {
     /// earlier run along, which have just arrived.
     pub(crate) fn select_again(&mut self) -> Result<(), Failure> {
         if let Kind::Mirrored { upload, .. } = &mut self.kind {
-            upload.selection = selection_of(self.flags, &self.folder)?;
+            upload.selection = selection_of(self.flags, self.code, &self.folder)?;
         }
         Ok(())
     }
@@ -407,12 +436,13 @@ impl<'a> Site<'a> {
 
 fn mirrored(
     flags: &Run,
+    code: &CommandCode,
     folder: &Path,
     variables: &[(String, OsString)],
     cluster: &Cluster,
     cluster_name: &str,
 ) -> Result<Kind, Failure> {
-    let selection = selection_of(flags, folder)?;
+    let selection = selection_of(flags, code, folder)?;
     let mut download = Download::new(cluster.client(), folder);
     for named in included(flags, folder) {
         download.allow(&named);
@@ -434,12 +464,12 @@ fn mirrored(
     })
 }
 
-fn selection_of(flags: &Run, folder: &Path) -> Result<Selection, Failure> {
+fn selection_of(flags: &Run, code: &CommandCode, folder: &Path) -> Result<Selection, Failure> {
     let mut selection = Selection::of(folder, flags.allow_large)?;
     selection.included = included(flags, folder).collect();
     selection.add_included()?;
     // A script may compute the name of the folder that it copies.
-    if scripts::called_by(&items::command_of(flags)).iter().any(Code::copies_folders) {
+    if code.called().iter().any(Code::copies_folders) {
         selection.note_unnamed_in_subfolders();
     }
     // A hidden path may be named only so that it comes back.

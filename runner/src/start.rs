@@ -9,10 +9,11 @@ use crate::flags::Run;
 use crate::items::{self, Grouping, Sources};
 use crate::journal::Journals;
 use crate::placeholder::Field;
-use crate::site::{Site, has_mirror};
+use crate::scripts::CommandCode;
+use crate::site::{Site, check_for_cluster, has_mirror};
 use crate::tasks::{Naming, Tasks};
 use crate::template::{Surroundings, Template, line_of};
-use crate::{flow, functions, overlap, printer, program, scripts};
+use crate::{flow, functions, overlap, printer, program};
 
 /// Runs `remuda run`.
 pub fn run(flags: &Run) -> Result<(), Failure> {
@@ -28,8 +29,9 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     };
     // A mirror's tasks get their absolute items in another spelling.
     let has_mirror = has_mirror(flags);
-    let changes_folder = has_mirror
-        && scripts::texts_of(&typed).iter().any(|text| node::shell::changes_folder(text));
+    let code = CommandCode::of(&typed);
+    let changes_folder =
+        has_mirror && code.shell_texts().any(|text| node::shell::changes_folder(text.as_bytes()));
     let mut template = template_of(flags, &typed, &sources, grouping, changes_folder)?;
     // Beside the names of columns, `{}` can only mean the lines of a pipe.
     if sources.has_only_columns()
@@ -44,6 +46,7 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
         return Err(Failure::usage("-n and -X would give one task several values of a --param")
             .hint("leave them out, or make a run for each value"));
     }
+    check_for_cluster(flags, &code, &folder)?;
     let has_pipe = sources.has_pipe;
     let mut tasks = Tasks::new(sources.combine()?, template, grouping);
     let journals = Journals::of(&folder, &typed);
@@ -57,7 +60,7 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     }
     open_folder::close_left();
     overlap::await_earlier_tasks(&journals, flags)?;
-    let site = Site::open(flags, &folder)?;
+    let site = Site::open(flags, &code, &folder)?;
     tasks.slot_count = site.slot_count;
     tasks.has_array = flags.array.is_some();
     tasks.sends_functions = functions::has_any() && !site.is_local();

@@ -21,6 +21,7 @@ use crate::journal::{History, Key};
 use crate::named::{Named, escaped, is_path, name_item, named_in, named_in_task};
 use crate::patterns::shell_patterns;
 use crate::placeholder::{Field, Item};
+use crate::scripts::CommandCode;
 use crate::template::{Template, line_of};
 
 /// A row of a job holds both a label and a command, and has the limit of an argument.
@@ -194,7 +195,7 @@ impl Tasks {
             }
             Ok(filled)
                 if let Some(check) = &self.code_check
-                    && let Err(failure) = check.of_command(&filled.words) =>
+                    && let Err(failure) = check.of_command(&CommandCode::of(&filled.words)) =>
             {
                 task.refusal = Some(failure.text().to_owned());
             }

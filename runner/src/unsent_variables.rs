@@ -41,7 +41,7 @@ impl UnsentVariables {
     }
 
     /// Fails if some of them are read. The code must be in the order in which it runs.
-    pub(crate) fn refuse_in(&self, all: &[Code]) -> Result<(), Failure> {
+    pub(crate) fn refuse_in(&self, all: &[&Code]) -> Result<(), Failure> {
         let read = self.read_by(all);
         let Some((first, code)) = read.first_key_value() else { return Ok(()) };
         let with =
@@ -59,11 +59,11 @@ impl UnsentVariables {
     }
 
     /// Returns the first reader of each.
-    fn read_by<'a>(&self, all: &'a [Code]) -> BTreeMap<&str, &'a Code> {
+    fn read_by<'a>(&self, all: &[&'a Code]) -> BTreeMap<&str, &'a Code> {
         let mut read = BTreeMap::new();
         // Each with the indentation of its block, at whose end it may be as before.
         let mut assigned = BTreeMap::<&str, usize>::new();
-        for code in all {
+        for &code in all {
             let mut previous = "";
             for line in code.lines() {
                 let indentation = line.len() - line.trim_start().len();
@@ -210,6 +210,6 @@ fn only_a_read_of_the_users_value_counts() {
         ("os.environ['SEED'] = '1'\nos.getenv('SEED')", false, false),
     ] {
         let code = Code { path: Some("script".into()), text: text.to_owned(), is_of_shell };
-        assert_eq!(!variables.read_by(&[code]).is_empty(), is_read, "{text}");
+        assert_eq!(!variables.read_by(&[&code]).is_empty(), is_read, "{text}");
     }
 }

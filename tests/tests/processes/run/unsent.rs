@@ -196,11 +196,11 @@ fn a_command_that_reads_an_unsent_variable_does_not_run() {
         refused() { ! run "$@" 2>../said && grep -o -m1 -- 'with --env SUFFIX' ../said; }
         { refused 'sort {} >{}$SUFFIX' ::: a; refused --in-place 'sort {} >{}$SUFFIX' ::: a; refused sh outer ::: 1
           refused python3 a.py ::: 1; refused show ::: 1; refused ::: 'echo $SUFFIX'; refused sh ::: inner
-          refused sh code/start.sh ::: 1; refused python3 -m b ::: 1; } | wc -l
+          refused sh code/start.sh ::: 1; refused python3 -m b ::: 1; refused --dry-run sh outer ::: 1; } | wc -l
         run --env SUFFIX 'sort {} >{}$SUFFIX' ::: a; cat a a.sorted | xargs
         run 'SUFFIX={} sh outer' ::: own; run echo '$SUFFIX' ::: text; run wc -l ::: inner
         run sh sets.sh ::: 1; env -u SUFFIX remuda run $WHERE sh outer ::: 1"#,
-        "9\nb a a b\nown\n$SUFFIX text\n1 inner\nset\nnone\n",
+        "10\nb a a b\nown\n$SUFFIX text\n1 inner\nset\nnone\n",
     );
 }
 
