@@ -126,7 +126,7 @@ pub enum ClientError {
         path: String,
     },
     /// The task does not have an outcome yet.
-    #[error("task {task} is {state}; its outputs are available when it has finished")]
+    #[error("task {task} {}; its outputs are available when it has finished", standing(*state))]
     NotEnded { task: u64, state: TaskState },
     /// The task did not write this output.
     #[error("task {task} has no output {path:?}")]
@@ -169,6 +169,11 @@ pub enum ClientError {
                 library"
     )]
     OtherAnswer,
+}
+
+/// The masters call a task queued until it has an outcome, also while it runs or its outputs wait.
+fn standing(state: TaskState) -> String {
+    if state == TaskState::Queued { "has no outcome yet".to_owned() } else { format!("is {state}") }
 }
 
 impl ClientError {

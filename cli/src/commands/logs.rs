@@ -14,9 +14,9 @@ use client::logic::answers::OutcomeRun;
 use client::logic::jobs::JobSelector;
 use client::logic::live::OutputEvent;
 use client::{Attempt, Client, FollowEvent, Interest, Lineage, TaskEnded};
-use proto::ids::TaskIndex;
+use proto::ids::{JobId, TaskIndex};
 use proto::segment::TaskOutputs;
-use proto::status::{Cause, JobState, OutputKind, TaskState};
+use proto::status::{Cause, JobState, OutputKind, Reason, TaskState};
 use proto::time::Duration;
 use remuda::view;
 use runner::flow::LastRun;
@@ -242,11 +242,20 @@ fn show_task(
                         proto::access::without_key(&worker.address)
                     )
                 }
+                _ if is_being_stored(client, job, position)? => format!(
+                    "task {task} has ended, but its outputs are not stored yet; `remuda explain` says why, \
+                     and --follow waits for them"
+                ),
                 _ => format!("task {task} has not started yet; use --follow to wait for it"),
             },
         ),
     }
     Ok(())
+}
+
+fn is_being_stored(client: &Client, job: JobId, task: TaskIndex) -> Result<bool, Failure> {
+    let explained = client.explain(JobSelector::Id(job), Some(task)).or_fail()?;
+    Ok(explained.told.iter().any(|told| matches!(told.reason, Reason::Reporting | Reason::Storage)))
 }
 
 fn show_job(client: &Client, whole: &Lineage, printer: &mut Printer<'_>) -> Result<(), Failure> {

@@ -160,7 +160,7 @@ impl Worker {
     }
 
     /// Executes the orders of a heartbeat reply. Finished tasks that await acknowledgement
-    /// stay, because their outcome may be the first. They go only if their outputs cannot be stored.
+    /// stay, because their outcome may be the first.
     pub(super) fn obey(
         &mut self,
         now: Instant,
@@ -177,10 +177,8 @@ impl Worker {
                     && range_of(run).contains(&outcome.tasks.start)
             })
         };
-        let is_stuck = |outcome: &Outcome| self.waits.contains_key(&outcome.first_attempt());
-        self.packing.drop_uploads(|outcome| is_stuck(outcome) && is_killed(outcome));
-        if self.storing.trouble().is_some() && kills.clone().next().is_some() {
-            self.drop_outputs(Cause::Cancelled, is_killed);
+        if kills.clone().next().is_some() {
+            self.end_waits(is_killed);
         }
         let mut thinned_jobs = BTreeSet::new();
         for run in kills {
@@ -216,6 +214,22 @@ impl Worker {
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// Gives up the outputs of cancelled attempts that storage has no room for. They still wait for storage that
+    /// is away, unless they keep this worker from other tasks.
+    fn end_waits(&mut self, is_killed: impl Fn(&Outcome) -> bool) {
+        let needs_space = self.is_full();
+        let gives_way = |outcome: &Outcome| match self.waits.get(&outcome.first_attempt()) {
+            // An attempt that has ended as cancelled never waits for room, so that is old news.
+            Some(wait) if wait.is_for_room => outcome.cause != Cause::Cancelled,
+            Some(_) => needs_space,
+            None => false,
+        };
+        self.packing.drop_uploads(|outcome| gives_way(outcome) && is_killed(outcome));
+        if self.storing.waits_for_room() || needs_space && self.storing.trouble().is_some() {
+            self.drop_outputs(Cause::Cancelled, is_killed);
         }
     }
 

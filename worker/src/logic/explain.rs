@@ -105,8 +105,8 @@ impl Worker {
                 _ => {}
             }
         }
-        for (id, why) in self.waits.iter().filter(|(id, _)| id.job == job) {
-            add(Reason::Storage, id.task.0..id.task.0 + 1, id.attempt, why.clone());
+        for (id, wait) in self.waits.iter().filter(|(id, _)| id.job == job) {
+            add(Reason::Storage, id.task.0..id.task.0 + 1, id.attempt, wait.reason.clone());
         }
         for outcome in self.packing.unstored().filter(|outcome| outcome.job == job) {
             let own_kind = SegmentKind::Outputs { replica_count: outcome.replica_count };

@@ -184,10 +184,7 @@ impl OutputPacker {
     /// Stops waiting for the uploads of the selected tasks. Their attempts are lost, and keep the outputs
     /// that are packed.
     pub(super) fn drop_uploads(&mut self, is_selected: impl Fn(&Outcome) -> bool) {
-        // The upload of an attempt that is cancelled already does not wait, and has its streams too.
-        let dropped = self.uploading.extract_if(.., |_, written| {
-            written.outcome.cause != Cause::Cancelled && is_selected(&written.outcome)
-        });
+        let dropped = self.uploading.extract_if(.., |_, written| is_selected(&written.outcome));
         for (_, mut written) in Vec::from_iter(dropped) {
             written.outputs.retain(|output| matches!(output.content, OutputContent::Packed(_)));
             add_notice(&mut written.outputs, NOT_KEPT);
@@ -556,15 +553,5 @@ mod tests {
         let segment = packing.next_segment(Instant(5), Some(Instant(5))).unwrap();
         assert_eq!(tasks(&segment), [(1, 7, 5), (1, 9, 5)]);
         assert!(packing.stored(0, 1).iter().all(|outcome| outcome.attempt == 2));
-    }
-
-    #[test]
-    fn a_repeated_kill_leaves_the_upload_of_a_cancelled_attempt() {
-        let finished = Written { upload: Some(1), ..written(1, 0, 1, 20) };
-        let mut cancelled = Written { upload: Some(2), ..written(1, 1, 1, 0) };
-        cancelled.outcome = lost(cancelled.outcome, Cause::Cancelled);
-        let mut packing = packing([finished, cancelled]);
-        packing.drop_uploads(|_| true);
-        assert_eq!(Vec::from_iter(packing.awaited_uploads()), [2]);
     }
 }

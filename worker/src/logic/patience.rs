@@ -29,6 +29,14 @@ pub enum Obstacle {
     Unreadable,
 }
 
+/// Why some outputs wait.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wait {
+    /// True if storage is there, but full.
+    pub is_for_room: bool,
+    pub reason: String,
+}
+
 /// The failed tries to store the outputs of one task.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Patience {

@@ -5,7 +5,7 @@
 //! `accounting.rs` for how segments are built.
 
 use client::logic::rings::RingAnswer;
-use client::logic::transfer::{Output, PutId, PutTerms, SourceBlock, Transfer};
+use client::logic::transfer::{Output, PutId, PutTerms, SourceBlock, Transfer, TransferError};
 use node::logic::network::{NetworkEffect, NetworkEvent};
 use node::logic::pace::{FRAMES_PER_S, paced};
 use proto::ids::{BlockId, FileId};
@@ -14,6 +14,7 @@ use proto::status::BlockKind;
 use proto::time::{Duration, Instant};
 
 use super::balancers::LINKS_END;
+use super::patience::Wait;
 
 /// The links to storage nodes, one for each possible member of a ring.
 const LINKS: std::ops::Range<u32> = LINKS_END..LINKS_END + proto::limits::RING_MEMBERS as u32;
@@ -53,8 +54,8 @@ struct Pending {
     put: Option<PutId>,
     /// The time of the next retry.
     again_at: Instant,
-    /// The message of its last failure.
-    trouble: Option<String>,
+    /// Its last failure.
+    trouble: Option<Wait>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,7 +141,12 @@ impl SegmentUploads {
 
     pub(super) fn trouble_of(&self, is_selected: impl Fn(SegmentKind) -> bool) -> Option<&str> {
         let mut selected = self.pending.iter().filter(|pending| is_selected(pending.kind));
-        selected.find_map(|pending| pending.trouble.as_deref())
+        selected.find_map(|pending| Some(pending.trouble.as_ref()?.reason.as_str()))
+    }
+
+    /// Returns true if some segment has failed because storage is full.
+    pub(super) fn waits_for_room(&self) -> bool {
+        self.pending.iter().flat_map(|pending| &pending.trouble).any(|wait| wait.is_for_room)
     }
 
     /// Serves the transfer's requests until none is left or an upload finishes. Returns the result
@@ -169,7 +175,10 @@ impl SegmentUploads {
                         Err(error) => {
                             let pending = &mut self.pending[at];
                             (pending.put, pending.again_at) = (None, now + RETRY_DELAY);
-                            pending.trouble = Some(error.to_string());
+                            pending.trouble = Some(Wait {
+                                is_for_room: matches!(error, TransferError::DiskFull { .. }),
+                                reason: error.to_string(),
+                            });
                             return Some(UploadResult::Failed(error.to_string()));
                         }
                     };

@@ -28,6 +28,7 @@ use super::interruptions::{Interruptions, Tenure};
 use super::inventory::{Started, TaskInventory};
 use super::job::JobSpec;
 use super::packing::{OUTPUT_BYTES, OutputPacker};
+use super::patience::Wait;
 use super::results::{AttemptId, RESULT_BYTES, Results};
 use super::storing::{SegmentKind, SegmentUploads};
 
@@ -131,8 +132,8 @@ pub enum Event<'a> {
     },
     /// The state of the large outputs of ended attempts, once a second.
     Deliveries {
-        /// The attempts that wait for storage, each with the reason.
-        waits: BTreeMap<AttemptId, String>,
+        /// The attempts that wait for storage.
+        waits: BTreeMap<AttemptId, Wait>,
         /// The stamps of durable outputs, which rise with each round of garbage collection.
         stamps: BTreeMap<AttemptId, u64>,
     },
@@ -272,7 +273,7 @@ pub struct Worker {
     pub(super) packing: OutputPacker,
     pub(super) storing: SegmentUploads,
     /// See [`Event::Deliveries`].
-    pub(super) waits: BTreeMap<AttemptId, String>,
+    pub(super) waits: BTreeMap<AttemptId, Wait>,
     pub(super) interruptions: Interruptions,
     pub(super) freed: BTreeMap<JobId, Freed>,
     /// The deadline for reporting `freed`; `None` if it is empty.
@@ -453,7 +454,7 @@ impl Worker {
     /// Returns the reason why outputs of finished tasks wait for storage, if any do.
     #[must_use]
     pub fn storage_trouble(&self) -> Option<&str> {
-        self.waits.values().next().map(String::as_str).or(self.segment_trouble())
+        self.waits.values().next().map(|wait| wait.reason.as_str()).or(self.segment_trouble())
     }
 
     /// The same for the small outputs alone.

@@ -31,7 +31,7 @@ use super::room_claim::Claim;
 use super::storage_view::StorageView;
 use crate::inputs::is_outage;
 use crate::logic::AttemptId;
-use crate::logic::patience::{Obstacle, Patience};
+use crate::logic::patience::{Obstacle, Patience, Wait};
 
 /// The maximum number of concurrent uploads for one task. Each holds a file descriptor.
 const CONCURRENT_UPLOADS: usize = 64;
@@ -157,6 +157,12 @@ pub(super) struct Delivered {
 }
 
 impl Delivered {
+    pub(super) fn with(mut self, outputs: Vec<Output>) -> Delivered {
+        self.outputs.extend(outputs);
+        self.outputs.sort_by(|a, b| a.name.cmp(&b.name));
+        self
+    }
+
     /// Returns the lowest stamp of the files; `u64::MAX` if there are none.
     pub(super) fn stamp(&self) -> u64 {
         self.client.renewed(self.stamp)
@@ -182,6 +188,8 @@ pub(super) struct Delivery {
     failure: Option<OutputError>,
     /// The turn of this try, if room is scarce.
     claim: Option<Claim>,
+    /// False if full storage ends the delivery.
+    pub(super) waits_for_room: bool,
     has_waited: bool,
     /// While a wait is reported, the time to look whether it is over.
     recovery_check_at: Option<Instant>,
@@ -206,6 +214,7 @@ impl Delivery {
             stamp: u64::MAX,
             failure: None,
             claim: None,
+            waits_for_room: true,
             has_waited: false,
             recovery_check_at: None,
         }
@@ -272,7 +281,10 @@ impl Delivery {
     ) -> Result<(), OutputError> {
         let OutputError::Storage(mut obstacle, why) = error else { return Err(error) };
         self.claim = None;
-        if obstacle == Obstacle::Full {
+        let is_for_room = obstacle == Obstacle::Full;
+        if is_for_room && !self.waits_for_room {
+            return Err(OutputError::Storage(obstacle, why));
+        } else if is_for_room {
             // Half-stored outputs must not take the room that others could finish in.
             self.protect_anew();
         } else if self.storage.is_cut_off() {
@@ -283,7 +295,7 @@ impl Delivery {
         let Some(pause) = patience.after(obstacle) else {
             return Err(OutputError::Machine(why));
         };
-        self.storage.waits().insert(self.attempt, why);
+        self.storage.waits().insert(self.attempt, Wait { is_for_room, reason: why });
         self.has_waited = true;
         cancel.wait(self.storage.clock, self.storage.clock.now() + pause);
         if cancel.is_cancelled() {

@@ -87,7 +87,6 @@ pub(super) fn gather(
         }
     };
     let mut gathering = Gathering::new(context.delivery(task), cancel, folder.user());
-    gathering.waits = true;
     if is_done {
         gathering.private = sources.private;
         gathering.inputs = Some(&context.inputs);
@@ -122,8 +121,8 @@ pub(super) fn gather(
     }
 }
 
-/// Stores the outputs of a cancelled attempt. If storage does not take them now, stores the smaller ones, or
-/// else its streams.
+/// Stores the outputs of a cancelled attempt. It waits for storage that is away. If that has no room, stores the
+/// smaller ones, or else the streams.
 pub(super) fn of_cancelled(
     folder: &mut TaskFolder,
     sources: &Sources,
@@ -133,8 +132,9 @@ pub(super) fn of_cancelled(
     let mut size_limit = None;
     for smaller in SMALLER_FILES.map(Some).into_iter().chain([None]) {
         let mut gathering = Gathering::new(delivery.another(), cancel, folder.user());
+        gathering.delivery.waits_for_room = false;
         gathering.size_limit = size_limit.take();
-        let error = match gathering.all(folder, sources, false).and_then(|_| gathering.try_once()) {
+        let error = match gathering.all(folder, sources, false).and_then(|_| gathering.finish()) {
             Ok(delivered) => return Ok(delivered),
             Err(error) => error,
         };
@@ -186,8 +186,6 @@ struct Gathering<'a> {
     /// It does not hold for streams.
     size_limit: Option<SizeLimit>,
     private: Private,
-    /// True if it waits for storage when it cannot read an output.
-    waits: bool,
     /// The owner of the cache that adopts private files.
     inputs: Option<&'a Inputs>,
 }
@@ -202,17 +200,17 @@ impl<'a> Gathering<'a> {
             space: SPACE,
             size_limit: None,
             private: Private::Nothing,
-            waits: false,
             inputs: None,
         }
     }
 
+    fn finish(self) -> Result<Delivered, OutputError> {
+        Ok(self.delivery.finish(self.cancel)?.with(self.outputs))
+    }
+
     /// Finishes the uploads without waiting for room, or for storage that is away.
     fn try_once(mut self) -> Result<Delivered, OutputError> {
-        let mut delivered = self.delivery.finish_try(self.cancel)?;
-        delivered.outputs.append(&mut self.outputs);
-        delivered.outputs.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(delivered)
+        Ok(self.delivery.finish_try(self.cancel)?.with(self.outputs))
     }
 
     /// Collects all streams and outputs, and begins their uploads. Returns true if some data is missing.
@@ -225,13 +223,13 @@ impl<'a> Gathering<'a> {
         let mut patience = Patience::default();
         let (mut listing, of_dropped) = loop {
             match self.files(folder, sources, is_done) {
-                Err(error) if self.waits => {
+                Err(error) => {
                     self.delivery.wait_after(error, &mut patience, self.cancel)?;
                     self.delivery.clear();
                     self.outputs.clear();
                     self.space = SPACE;
                 }
-                listed => break listed?,
+                Ok(listed) => break listed,
             }
         };
         let mut unmatched = Vec::from_iter(listing.unmatched().filter(|_| is_done));

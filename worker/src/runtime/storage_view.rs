@@ -16,7 +16,7 @@ use proto::time::{Duration, Instant};
 use super::cancel::Cancel;
 use super::room_claim::{Claim, REPORT_DELAY};
 use crate::logic::AttemptId;
-use crate::logic::patience::Need;
+use crate::logic::patience::{Need, Wait};
 
 /// How long the leader's report on the ring is used. Storage nodes report once a second.
 const REPORT_AGE: Duration = Duration::from_secs(2);
@@ -35,7 +35,7 @@ pub(crate) struct StorageView {
     pub(super) clock: Clock,
     pub(super) client: Client,
     report: Mutex<CachedReport>,
-    waits: Mutex<BTreeMap<AttemptId, String>>,
+    waits: Mutex<BTreeMap<AttemptId, Wait>>,
 }
 
 #[derive(Debug, Default)]
@@ -66,8 +66,8 @@ impl StorageView {
         StorageView { clock, client, report: Mutex::default(), waits: Mutex::default() }
     }
 
-    /// Returns the attempts whose outputs wait, each with the reason.
-    pub(crate) fn waits(&self) -> MutexGuard<'_, BTreeMap<AttemptId, String>> {
+    /// Returns the attempts whose outputs wait.
+    pub(crate) fn waits(&self) -> MutexGuard<'_, BTreeMap<AttemptId, Wait>> {
         self.waits.lock()
     }
 

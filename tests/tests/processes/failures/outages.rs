@@ -44,6 +44,8 @@ fn outputs_and_reads_wait_for_storage_that_is_away_and_a_failed_save_fails_no_ta
     lab.site.stop("storage-1", Signal::KILL);
     lab.site.ok("touch go");
     lab.site.await_ok("remuda explain one | grep 'outputs wait on .* for storage'");
+    lab.site.says("remuda logs one/0", 0, "has ended, but its outputs are not stored yet");
+    lab.site.says("remuda cat job:one/0/file", 1, "task 0 has no outcome yet");
     lab.site
         .await_ok("remuda health 2>&1 | grep 'wait for storage'; test $(grep -c saver runs) -gt 1");
     lab.site.await_log("worker-1", "a block cannot be read");
@@ -52,6 +54,32 @@ fn outputs_and_reads_wait_for_storage_that_is_away_and_a_failed_save_fails_no_ta
     lab.site.ok("for job in one many reader saver; do remuda wait $job; done; remuda check");
     lab.site.ok("remuda cat job:one/0/file | cmp - <(seq 200000); remuda cat job:many/0/70 | cmp - <(seq 70 20000)");
     lab.site.prints("remuda logs reader; grep -v saver runs", "end\none\nmany\nreader\n");
+}
+
+#[test]
+fn cancelled_attempts_keep_their_outputs_through_an_outage_of_storage() {
+    let mut lab = start(Equipment::default());
+    submit_gated(
+        &lab,
+        "running",
+        "",
+        "seq 200000 >file; echo printed; touch $HERE/wrote; sleep 999",
+    );
+    submit_gated(&lab, "large", "", "seq 300000 >file; echo printed");
+    submit_gated(&lab, "small", "", "echo 1 >file; echo printed");
+    lab.site.stop("storage-1", Signal::KILL);
+    lab.site.await_ok("touch go; test -e wrote; remuda cancel running");
+    lab.site.await_ok("for job in large small; do remuda explain $job | grep 'outputs wait'; done");
+    // The next heartbeat brings the order.
+    lab.site.ok("remuda cancel large; remuda cancel small; sleep 5");
+    lab.site.restart("storage-1");
+    lab.site
+        .await_ok("for job in running large small; do remuda cat job:$job/0@1/file >$job; done");
+    lab.site.prints(
+        "for job in running large small; do wc -l <$job; remuda cat job:$job/0@1/stdout; done",
+        "200000\nprinted\n300000\nprinted\n1\nprinted\n",
+    );
+    lab.site.await_ok("remuda health");
 }
 
 #[test]
