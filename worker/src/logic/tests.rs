@@ -31,7 +31,7 @@ use proto::time::{Duration, Instant};
 use proto::wire::{bytes_of, items_of};
 
 use self::fixture::{
-    ASSIGNMENT, AUXILIARY, Dispatch, EPOCH, Fixture, JOB, PRIMARY, dispatch, heartbeats,
+    ASSIGNMENT, AUXILIARY, Dispatch, EPOCH, Fixture, JOB, PRIMARY, dispatch, end_of, heartbeats,
 };
 use super::inventory::{WaitingRun, task_run};
 use super::job::JobSpec;

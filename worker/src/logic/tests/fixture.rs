@@ -195,26 +195,8 @@ impl Fixture {
 
     /// Ends `count` tasks of a slot, each with `printed` bytes of output.
     pub(super) fn end_with(&mut self, slot: u32, count: u64, state: TaskState, printed: usize) {
-        let content = OutputContent::Packed(vec![b'x'; printed]);
-        let kind = OutputKind::Stdout;
-        let output = Output { kind, name: Vec::new(), mode: 0, is_cut: false, content };
-        let outputs = if printed == 0 { Vec::new() } else { vec![output] };
         let first = self.worker.held.started(slot).unwrap().tasks.start;
-        let end = |task| TaskEnd {
-            slot,
-            task: TaskIndex(task),
-            state,
-            exit_code: i32::from(state == TaskState::Failed),
-            cause: Cause::None,
-            has_notice: false,
-            start_unix_us: 1,
-            wall: Duration(10),
-            cpu: Duration(3),
-            peak_memory_bytes: 0,
-            outputs: outputs.clone(),
-            stored_round: u64::MAX,
-            upload: None,
-        };
+        let end = |task| end_of(slot, task, state, printed);
         let ends = (first..first + count).map(end).collect();
         self.handle(Event::Ended { ends, given_up: Vec::new() });
     }
@@ -307,4 +289,25 @@ impl Fixture {
 
 pub(super) fn heartbeats(records: &[Vec<u8>]) -> Vec<WorkerHeartbeat> {
     records.iter().map(|it| Records::of(it).next().unwrap().unwrap().read().unwrap()).collect()
+}
+
+pub(super) fn end_of(slot: u32, task: u64, state: TaskState, printed: usize) -> TaskEnd {
+    let content = OutputContent::Packed(vec![b'x'; printed]);
+    let kind = OutputKind::Stdout;
+    let output = Output { kind, name: Vec::new(), mode: 0, is_cut: false, content };
+    TaskEnd {
+        slot,
+        task: TaskIndex(task),
+        state,
+        exit_code: i32::from(state == TaskState::Failed),
+        cause: Cause::None,
+        has_notice: false,
+        start_unix_us: 1,
+        wall: Duration(10),
+        cpu: Duration(3),
+        peak_memory_bytes: 0,
+        outputs: if printed == 0 { Vec::new() } else { vec![output] },
+        stored_round: u64::MAX,
+        upload: None,
+    }
 }

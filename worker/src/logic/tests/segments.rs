@@ -7,6 +7,7 @@ use proto::messages::task::WorkerSegment;
 use proto::record::set_request_id;
 
 use super::*;
+use crate::logic::patience::Wait;
 
 /// The link to the only storage node.
 const STORAGE: Link = Link(balancers::LINKS_END);
@@ -273,4 +274,51 @@ fn a_stopping_worker_delivers_its_outputs_before_it_exits() {
         fixture.acknowledge(number, &[]);
     }
     assert!(fixture.worker.is_finished(fixture.now));
+}
+
+impl Fixture {
+    fn kill(&mut self, tasks: Range<u64>) {
+        let order = task_run(JOB, &tasks, EPOCH << 32 | 1, Order::Kill.to_wire());
+        self.heartbeat_reply(PRIMARY, EPOCH, 1, &[order]);
+    }
+}
+
+#[test]
+fn the_segment_of_a_cancelled_task_waits_until_its_worker_needs_the_space() {
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..1).record());
+    fixture.end_with(0, 1, TaskState::Done, 20);
+    let put = fixture.puts().remove(0);
+    let refusal = Refusal::new(ErrorCode::NotAllowed, BlockPut::TYPE, "not now");
+    fixture.hear_storage(refusal.to_record(put.request), put.request);
+    fixture.kill(0..1);
+    assert_eq!(fixture.reported().1, []);
+    fixture.handle(Event::Space { is_short: true });
+    fixture.kill(0..1);
+    assert_eq!(fixture.reported().1, [(0..1, FileId(0))]);
+}
+
+#[test]
+fn a_kill_ends_only_the_wait_of_a_finished_task_for_room() {
+    for (cause, is_for_room, is_short, is_kept) in [
+        (Cause::None, true, false, false),
+        (Cause::None, false, false, true),
+        (Cause::None, false, true, false),
+        (Cause::Cancelled, true, false, true),
+        (Cause::Cancelled, false, false, true),
+        (Cause::Cancelled, false, true, false),
+    ] {
+        let mut fixture = Fixture::registered();
+        fixture.hear(PRIMARY, &dispatch(0..1).record());
+        let state = if cause == Cause::None { TaskState::Done } else { TaskState::Lost };
+        let end = TaskEnd { cause, upload: Some(1), ..end_of(0, 0, state, 20) };
+        fixture.handle(Event::Ended { ends: vec![end], given_up: Vec::new() });
+        fixture.handle(Event::Space { is_short });
+        let attempt = AttemptId { job: JOB, task: TaskIndex(0), attempt: EPOCH << 32 | 1 };
+        let waits = [(attempt, Wait { is_for_room, reason: String::new() })].into();
+        fixture.handle(Event::Deliveries { waits, stamps: BTreeMap::new() });
+        fixture.kill(0..1);
+        let is_awaited = fixture.worker.awaited_uploads().next().is_some();
+        assert_eq!(is_awaited, is_kept, "{cause:?}, for room: {is_for_room}, short: {is_short}");
+    }
 }
