@@ -2,6 +2,7 @@
 
 mod functions;
 pub mod inner_shells;
+mod locks;
 pub mod reading;
 #[cfg(test)]
 mod tests;
@@ -57,7 +58,7 @@ pub struct Walks {
     reads_links: bool,
     /// True if an input gets a plain `readlink`, which fails for anything but a link.
     needs_links: bool,
-    /// The paths among the inputs that get a `flock`.
+    /// The paths among the inputs that it locks.
     locked: Vec<String>,
     /// True if the text starts a program that might ask where a link leads.
     starts_other_program: bool,
@@ -128,9 +129,11 @@ impl Walks {
         } else {
             self.reads_links && target == Target::File
         };
-        if self.reach(name, target) && !may_read_link {
+        if self.locks(name) {
+            Need::Link
+        } else if self.reach(name, target) && !may_read_link {
             Need::Real
-        } else if has_own_name || self.needs_links || self.locks(name) {
+        } else if has_own_name || self.needs_links {
             Need::Link
         } else {
             Need::Either

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::functions::{functions_in, outside_functions};
 use super::inner_shells::{may_have_argument_zero, with_arguments_first};
+use super::locks::Locks;
 use super::text::{Step, after, commands_of, plain, program_of, starts_other_program};
 use super::variables::Variables;
 use super::{FOLDER, Walk, Walks, follows_all_links, is_recursive, makes_hard_link, replaced_by};
@@ -25,6 +26,7 @@ struct Reading<'a> {
     /// The texts of the scripts and functions, by their names.
     bodies: BTreeMap<&'a str, &'a str>,
     call_count: usize,
+    locks: Locks,
     /// There, `$0` is an argument.
     has_inner_shell: bool,
     copies_input: bool,
@@ -60,6 +62,7 @@ impl Walks {
         let mut reading = Reading { bodies, has_inner_shell, ..Reading::default() };
         reading.read(&text, Variables::at_start());
         let mut all = reading.found;
+        all.locked = reading.locks.into_paths();
         all.may_make_hard_links = all.makes_hard_links;
         all.starts_other_program =
             starts_other_program(&text, &Vec::from_iter(reading.bodies.into_keys()));
@@ -109,9 +112,7 @@ impl Reading<'_> {
                 words.iter().any(|word| word.contains("/..") && is_input(word));
             let of_plain = after(&words, "readlink").filter(|rest| !follows_all_links(rest));
             self.found.needs_links |= of_plain.into_iter().flatten().any(is_input);
-            let is_lock = |word: &&&str| !word.starts_with('-') && word.parse::<f64>().is_err();
-            let locked = after(&words, "flock").and_then(|rest| rest.iter().find(is_lock));
-            self.found.locked.extend(locked.into_iter().flat_map(|word| locate(word)));
+            self.locks.follow(&words, &locate);
             self.found.makes_hard_links |= makes_hard_link(&words);
             self.found.replaced.extend(replaced_by(&words).iter().flat_map(|word| locate(word)));
             self.found.walks.extend(Walk::of(&words, &locate));

@@ -268,3 +268,25 @@ fn a_lock_concerns_only_the_inputs_that_it_may_lie_in_or_around() {
         assert_eq!(walks.locks("in/ref"), wanted, "{locked}");
     }
 }
+
+#[test]
+fn a_lock_is_seen_behind_descriptors_real_paths_and_placeholders() {
+    for (text, wanted) in [
+        ("( flock -x 9; work ) 9<\"$REMUDA_INPUTS/a/f\"", true),
+        ("exec 9< $REMUDA_INPUTS/a/f; flock 9; work", true),
+        ("exec {fd}<>$REMUDA_INPUTS/a/f; flock $fd", true),
+        ("f=$(realpath $REMUDA_INPUTS/a/f); flock $f work", true),
+        ("flock $(dirname $REMUDA_INPUTS/a/f)/f work", true),
+        ("ln -s $REMUDA_INPUTS/a here; flock here/f work", true),
+        ("ls $REMUDA_INPUTS/a/* | xargs -I{} flock {} work", true),
+        ("ls $REMUDA_INPUTS/a/* | while read f; do flock $f work; done", true),
+        ("lock=/tmp/lock; flock $lock work $REMUDA_INPUTS/a", false),
+        ("flock {input:a}/f work", true),
+        ("python3 -c 'fcntl.flock(file, fcntl.LOCK_EX)'", true),
+        ("exec 9>/tmp/lock; flock 9; sort <$REMUDA_INPUTS/a/f", false),
+        ("exec 3<$REMUDA_INPUTS/a/f; flock $TMPDIR/lock work", false),
+        ("flock {input:b}/f work {input:a}", false),
+    ] {
+        assert_eq!(Walks::of(text).locks("a"), wanted, "{text}");
+    }
+}

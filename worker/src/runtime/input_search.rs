@@ -135,9 +135,9 @@ impl InputSearch<'_> {
             // No mode keeps root from writing to it.
             runs_as_root(folder)
         } else {
-            name != STDIN_INPUT && self.is_copied_for_links(&name, &path)
+            name != STDIN_INPUT && self.is_copied_for_links(&path)
         };
-        if needs_copy && !view.spec.description.writable_inputs {
+        if needs_copy && !view.spec.description.writable_inputs && !view.walks.locks(&name) {
             let private = destination.join(path.file_name().unwrap_or_default());
             make_folder(&destination)
                 .and_then(|()| copy(&path, &private, None, cancel))
@@ -151,14 +151,14 @@ impl InputSearch<'_> {
 
     /// Returns true if a task gets a copy of a mounted `job:` input, so that it can make hard links. Those
     /// do not cross mounts, and Linux refuses them to the files of another user.
-    fn is_copied_for_links(&self, name: &str, input: &Path) -> bool {
+    fn is_copied_for_links(&self, input: &Path) -> bool {
         let InputSearch { provider, view, folder, .. } = *self;
         // One among the common inputs spares the task a folder of its own.
         let stays_common = !(view.walks.makes_hard_links && provider.is_in_mount(input));
         let is_in_its_place =
             input.starts_with(folder.path()) || input.starts_with(&view.inputs) && stays_common;
         let may_link = folder.user().is_none() || runs_as_root(folder);
-        let is_harmless = || !view.walks.locks(name) && has_like_copy(input, folder.path());
+        let is_harmless = || has_like_copy(input, folder.path());
         may_link
             && !is_in_its_place
             && view.spec.options.checkpoint.is_none()

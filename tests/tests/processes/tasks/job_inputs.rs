@@ -222,8 +222,11 @@ fn small_inputs_keep_the_order_of_the_mount_and_share_their_locks() {
         run --input p=job:made --input six -- sh -ec "$list"
         run --input p=job:made --input six --input own=parts/{index} -- sh -ec "$list"
         run --input p=job:made --input six -- sh -ec "cd \$REMUDA_INPUTS/p; $list >\$TMPDIR/a; mv \$TMPDIR/a \$TMPDIR/b; cat \$TMPDIR/b"
-        run --array 0-1 --input p=job:made/0/p.txt --env HERE=$PWD -- sh -ec 'flock $REMUDA_INPUTS/p flock -n $HERE/marks/lock sleep 1; echo alone'"#;
-    let wanted = "1 2 3 4 5\n1 2 3 4 5 6\n".repeat(3) + "alone\nalone\n";
+        run --array 0-1 --input p=job:made/0/p.txt --env HERE=$PWD -- sh -ec 'flock $REMUDA_INPUTS/p flock -n $HERE/marks/lock sleep 1; echo alone'
+        run --array 0-1 --input p=job:made/0/p.txt --input one=six/1.txt --env HERE=$PWD -- sh -ec 'exec 8<$REMUDA_INPUTS/p 9<$REMUDA_INPUTS/one
+            flock 9; flock -n $HERE/marks/lock sleep 0.5; flock -u 9; flock 8; flock -n $HERE/marks/other sleep 1
+            find $REMUDA_INPUTS -type f >list; ln list copy; rm list copy; echo alone'"#;
+    let wanted = "1 2 3 4 5\n1 2 3 4 5 6\n".repeat(3) + &"alone\n".repeat(4);
     Cluster::small().prints(script, &wanted);
     with_ordinary_worker("mount").site.prints(script, &wanted);
     with_ordinary_worker("materialise").site.prints(
