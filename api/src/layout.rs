@@ -182,6 +182,8 @@ impl Layout {
         let literal =
             |text: &str| text.replace(['[', '\\', '\n', char::REPLACEMENT_CHARACTER], "*");
         Some(match name.rsplit_once('}') {
+            // Only a literal dot matches that of a hidden name.
+            Some((_, ending)) if name.starts_with('.') => format!("**/.*{}", literal(ending)),
             Some((_, ending)) => format!("**/*{}", literal(ending)),
             None => format!("**/{}", literal(name)),
         })

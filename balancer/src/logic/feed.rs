@@ -5,7 +5,9 @@
 
 use proto::access::OwnerId;
 use proto::description::Start;
-use proto::description::{DEFAULT_CPU_MILLI, FullDescription, JobDescription, Options, Runtime};
+use proto::description::{
+    DEFAULT_CPU_MILLI, FOR_GET_VARIABLE, FullDescription, JobDescription, Options, Runtime,
+};
 use proto::ids::{Epoch, Incarnation, JobId, LogIndex, RequestId};
 use proto::messages::job::JobSubmit;
 use proto::messages::node::{FeedBatch, FeedItem, FeedPull};
@@ -172,6 +174,14 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     {
         tasks.questions.insert(item.job_uuid.into());
     }
+    // A worker before 0.5.0 discards the files that only `--get` names.
+    let keeps_for_get =
+        job.is_some_and(|job| job.environment.iter().any(|(name, _)| name == FOR_GET_VARIABLE));
+    let wanted_format = match is_at_risk {
+        _ if keeps_for_get => 5,
+        true => 4,
+        false => 0,
+    };
     let time_limit = job.and_then(|job| job.time_limit);
     let has_entries = job.is_some_and(|job| job.inputs.iter().any(|it| !it.entry.is_empty()));
     let fetches_ahead = has_entries || options.results.iter().any(|it| it.is_per_task());
@@ -211,7 +221,7 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         is_in_place: matches!(options.start, Start::InPlace(_)),
         is_preemptible: options.is_preemptible,
         time_limit,
-        format: if is_at_risk { format.max(4) } else { format },
+        format: format.max(wanted_format),
         waits_for_format: format > 3,
     };
     let range = item.first_task..item.first_task.saturating_add(item.task_count);

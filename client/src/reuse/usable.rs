@@ -155,7 +155,7 @@ impl Client {
         Ok(of_results)
     }
 
-    /// Returns true if the `--get` of the new job asks for files that an earlier one was not told to keep, and lacks.
+    /// Returns true if the `--get` of the new job asks for files that an earlier one has not kept.
     pub(super) fn has_dropped_wanted_files(
         &self,
         earlier: &Lineage,
@@ -172,19 +172,21 @@ impl Client {
         if kept.is_empty() && earlier.summary().done_count == 0 {
             return Ok(false);
         }
-        wanted.retain(|pattern| !kept.contains(pattern));
-        let mut unmet = Vec::from_iter(wanted.into_iter().map(Pattern::new));
+        // A worker before 0.5.0 was told in vain. That shows only when the job has ended.
+        let has_results = earlier.summary().state.is_final() && earlier.summary().done_count > 0;
+        wanted.retain(|pattern| has_results || !kept.contains(pattern));
+        let mut unmet = Vec::from_iter(wanted.into_iter().map(|text| (text, Pattern::new(text))));
         let mut tasks = self.outputs_in(earlier, Lineage::ALL);
         while !unmet.is_empty()
             && let Some(task) = tasks.next_task()?
         {
             for output in task.outputs.iter().filter(|output| !output.name.is_empty()) {
-                let name = match output.name.strip_prefix(FOR_GET_FOLDER) {
+                let for_get = output.name.strip_prefix(FOR_GET_FOLDER);
+                unmet.retain(|(text, pattern)| {
                     // Another pattern may have kept only some of the matches.
-                    Some(_) if !kept.contains(&"*") => continue,
-                    name => name.unwrap_or(&output.name),
-                };
-                unmet.retain(|pattern| !pattern.selects(name));
+                    let counts = for_get.is_none() || kept.contains(text) || kept.contains(&"*");
+                    !(counts && pattern.selects(for_get.unwrap_or(&output.name)))
+                });
             }
         }
         Ok(!unmet.is_empty())

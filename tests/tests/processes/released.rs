@@ -225,6 +225,17 @@ fn checkpoints_and_two_sizes_wait_for_a_current_worker() {
 }
 
 #[test]
+fn files_for_get_avoid_a_released_worker_and_its_tasks_are_not_reused() {
+    let Some(mut lab) = has(Need::Released(3)).then(with_released_worker) else { return };
+    let get = "remuda submit --name j --reuse=rows --param n=1..12 --get 'out/{n}.j' -- sh -c 'sleep 0.2; touch {n}.j'";
+    lab.site.says(get, 1, "");
+    lab.site.restart("worker-1");
+    // A job that only a current worker takes shows that the balancer knows it.
+    lab.site.ok("submit --checkpoint 0 -- true");
+    lab.site.prints(&format!("{get} >&2; ls out | wc -l"), "12\n");
+}
+
+#[test]
 fn a_released_balancer_loses_no_task_with_checkpoints_or_two_sizes() {
     if !has(Need::Released(3)) {
         return;

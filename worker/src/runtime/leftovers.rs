@@ -81,10 +81,10 @@ impl Leftovers {
         patterns.retain(|pattern| !outputs.iter().any(|name| pattern.selects(name)));
         let mut wanted = Vec::new();
         if !patterns.is_empty() {
-            self.search(|path, found| {
-                if patterns.iter().any(|pattern| pattern.selects(path.as_os_str().as_bytes()))
-                    && self.is_of_task(&path, found)
-                {
+            let is_selected =
+                |path: &Path| patterns.iter().any(|it| it.selects(path.as_os_str().as_bytes()));
+            self.search(&is_selected, |path, found| {
+                if is_selected(&path) && self.is_of_task(&path, found) {
                     wanted.push(path);
                 }
                 ControlFlow::Continue(())
@@ -97,7 +97,7 @@ impl Leftovers {
     pub(super) fn notice(&self) -> Option<String> {
         let warned = self.warned.as_ref().filter(|warned| !warned.0.lock().contains(&self.job))?;
         // A link holds no work, and mostly leads to an input.
-        let example = self.search(|path, found| {
+        let example = self.search(&|_| false, |path, found| {
             if found.is_symlink() || !self.is_of_task(&path, found) {
                 ControlFlow::Continue(())
             } else {
@@ -114,9 +114,10 @@ impl Leftovers {
         Some(write_notice(Code::DroppedFiles, &text))
     }
 
-    /// Visits the files and links, until the visitor returns one.
+    /// Visits the files and links, until the visitor returns one. Hidden ones must be selected.
     fn search(
         &self,
+        is_selected: &dyn Fn(&Path) -> bool,
         mut visit: impl FnMut(PathBuf, &Metadata) -> ControlFlow<PathBuf>,
     ) -> io::Result<Option<PathBuf>> {
         let Some(root) = unless_closed(open_root(&self.searched))? else { return Ok(None) };
@@ -129,7 +130,8 @@ impl Leftovers {
                 let name = entry.file_name();
                 let path = folder.join(&name);
                 // Programs keep their caches under such names.
-                let is_cache = name.as_bytes().starts_with(b".") || name == "__pycache__";
+                let is_cache = name.as_bytes().starts_with(b".") && !is_selected(&path)
+                    || name == "__pycache__";
                 if is_cache || self.original.is_none() && path.as_os_str().as_bytes() == OUTPUTS {
                     continue;
                 }

@@ -48,6 +48,15 @@ fn get_keeps_the_files_that_it_names() {
 }
 
 #[test]
+fn get_keeps_the_hidden_files_of_its_folders_and_those_that_it_names() {
+    cluster("auto").prints(
+        r#"remuda submit --get 'all/{task}/' -- sh -c 'mkdir r .cache; touch r/x r/.zarray .cache/a' >&2
+        remuda submit --get 'one/.{task}.txt' -- touch .0.txt >&2; find all one -type f | LC_ALL=C sort"#,
+        "all/0/r/.zarray\nall/0/r/x\none/.0.txt\n",
+    );
+}
+
+#[test]
 fn get_changes_neither_what_a_job_has_chosen_to_keep_nor_its_reuse() {
     cluster("auto").prints(
         r#"submit() { remuda submit --array 0-1 "$@" -- sh -c 'touch {index}.bam; echo >outputs/log; test {index} = 0 || cp {index}.bam outputs'; }
