@@ -117,6 +117,7 @@ impl<'a> EventLoop<'a> {
         let clock = Clock::start();
         let stop = Stop::on_signals().context(|| "watch for signals".into())?;
         let upload_watch = UploadWatch::start(&stop, site.cluster.clone());
+        let printer = Printer::new(flags.tag, site.is_local());
         Ok(EventLoop {
             flags,
             site,
@@ -137,7 +138,7 @@ impl<'a> EventLoop<'a> {
             is_cancelled: false,
             live_due: clock.now(),
             lookout: Lookout::new(clock.now()),
-            printer: Printer::new(flags.tag),
+            printer,
             progress: RunBar::new(clock),
             tally: Tally::default(),
         })

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 
-use client::{Client, output_length};
+use client::Client;
 use node::files::{Files, RealFiles};
 use proto::ids::{JobId, TaskIndex};
 use proto::segment::Output;
@@ -13,6 +13,7 @@ use terminal::connect::OrFail;
 use terminal::failure::{Context, Failure};
 
 use crate::printer::{Printer, STREAMS};
+use crate::task_stream::TaskStream;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum HeldStreams {
@@ -80,22 +81,23 @@ impl Copies {
 
     /// Returns false, and leaves nothing, unless all is written and the disk keeps `spare_bytes`.
     pub(crate) fn write(&self, client: &Client, streams: &[Output], spare_bytes: u64) -> bool {
-        let needed_bytes = streams.iter().map(output_length).sum::<u64>() + spare_bytes;
+        let opened = streams.iter().map(|stream| TaskStream::open(client, stream));
+        let Ok(opened) = opened.collect::<Result<Vec<_>, _>>() else { return false };
+        let needed_bytes = opened.iter().map(|stream| stream.length).sum::<u64>() + spare_bytes;
         let free_bytes = RealFiles.free_bytes(&self.0.with_file_name(""));
         let has_room = free_bytes.is_ok_and(|free_bytes| free_bytes >= needed_bytes);
-        let is_written =
-            has_room && streams.iter().all(|stream| self.write_one(client, stream).is_some());
+        let is_written = has_room && opened.iter().all(|stream| self.write_one(stream).is_some());
         if !is_written {
             self.remove();
         }
         is_written
     }
 
-    fn write_one(&self, client: &Client, stream: &Output) -> Option<()> {
-        let mut file = File::create(self.path_of(stream.kind)).ok()?;
+    fn write_one(&self, stream: &TaskStream<'_>) -> Option<()> {
+        let mut file = File::create(self.path_of(stream.stored.kind)).ok()?;
         let mut offset = 0;
-        while offset < output_length(stream) {
-            let piece = client.read_output_piece(stream, offset).ok()?;
+        while offset < stream.length {
+            let piece = stream.piece(offset).ok()?;
             offset += piece.len() as u64;
             file.write_all(&piece).ok()?;
         }

@@ -41,6 +41,7 @@ mod site;
 mod sqlite;
 mod start;
 mod tally;
+mod task_stream;
 mod tasks;
 mod template;
 mod unsent_names;

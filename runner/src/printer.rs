@@ -2,14 +2,15 @@
 
 use std::io::Write;
 
-use client::{Client, output_length};
+use client::Client;
 use proto::segment::Output;
 use proto::status::OutputKind;
 use remuda::view::plain_text;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use terminal::connect::OrFail;
 use terminal::failure::Failure;
 use terminal::output::{self, style::Stream};
+
+use crate::task_stream::{PrintingLock, TaskStream};
 
 pub(crate) const STREAMS: [OutputKind; 2] = [OutputKind::Stdout, OutputKind::Stderr];
 
@@ -21,6 +22,7 @@ pub(crate) fn shown(label: &[u8]) -> String {
 pub(crate) struct Printer {
     has_tags: bool,
     has_printed: bool,
+    lock: Option<PrintingLock>,
 }
 
 /// What `--line-buffer` has read of a running task.
@@ -54,8 +56,8 @@ impl LiveStream {
 }
 
 impl Printer {
-    pub(crate) fn new(has_tags: bool) -> Printer {
-        Printer { has_tags, has_printed: false }
+    pub(crate) fn new(has_tags: bool, is_local: bool) -> Printer {
+        Printer { has_tags, has_printed: false, lock: is_local.then(PrintingLock::new).flatten() }
     }
 
     /// Prints a stored stream from the start of a line on.
@@ -67,8 +69,9 @@ impl Printer {
         label: &[u8],
     ) -> Result<(), Failure> {
         let mut begins_line = true;
-        while offset < output_length(stream) {
-            let piece = client.read_output_piece(stream, offset).or_fail()?;
+        let opened = TaskStream::open(client, stream)?;
+        while offset < opened.length {
+            let piece = opened.piece(offset)?;
             offset += piece.len() as u64;
             // Tags can make short lines many times as long.
             for bytes in piece.chunks(64 << 10) {
@@ -96,12 +99,18 @@ impl Printer {
             }
         }
         let bytes = if self.has_tags { &tagged } else { bytes };
-        if kind == OutputKind::Stdout {
-            self.has_printed |= !bytes.is_empty();
-            return output::print_bytes(bytes);
+        self.has_printed |= kind == OutputKind::Stdout && !bytes.is_empty();
+        let write = || {
+            if kind == OutputKind::Stdout {
+                return output::print_bytes(bytes);
+            }
+            output::wrote(Stream::Error, bytes);
+            std::io::stderr().write_all(bytes).map_err(|error| Failure::output(&error))
+        };
+        match &self.lock {
+            Some(lock) => lock.during(write),
+            None => write(),
         }
-        output::wrote(Stream::Error, bytes);
-        std::io::stderr().write_all(bytes).map_err(|error| Failure::output(&error))
     }
 
     /// Fails if a reader such as `head` has had enough, although no task prints now.

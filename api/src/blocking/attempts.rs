@@ -53,6 +53,11 @@ impl Job {
                 Err(error
                     .with_hint(format!("while it runs, its files are at job:{job}/{task}@now")))
             }
+            None if stored.is_empty() && attempt.is_some() && whole.cancelled_count() > 0 => {
+                Err(error.with_hint(
+                    "a cancelled attempt's outputs may be on their way; `remuda health` says if some wait",
+                ))
+            }
             None if stored.is_empty() => Err(error),
             None => {
                 let addresses = Vec::from_iter(stored.iter().map(address)).join(", ");

@@ -50,7 +50,7 @@ impl Job {
         let Some(worker) = workers.find(job, task, 0)? else {
             let text = format!("no worker that answers runs task {}", place.task);
             return Err(Error::new(ErrorKind::NotFound, text)
-                .with_hint("for the outputs of a task that has ended, leave out @now"));
+                .with_hint("for the outputs of a task that has ended, leave out @now; if they are not stored yet, `remuda explain` says why"));
         };
         Ok(Some(RunningPath {
             workers,

@@ -18,6 +18,7 @@ use super::{Entry, EventLoop, OpenJob, State};
 use crate::download::{self, Fetched, Obstacle, Origin, report_in};
 use crate::printer::{STREAMS, shown};
 use crate::site::Kind;
+use crate::task_stream::{TaskStream, remove_files};
 
 /// The most bytes of streams that `-k` holds in memory.
 const HELD_BYTES: u64 = 16 << 20;
@@ -218,6 +219,7 @@ impl EventLoop<'_> {
         // Another run's copy stays if this one has not found the task done.
         self.journal
             .add_printed(&entry.keys, entry.held.as_ref().filter(|_| !entry.keys.is_empty()))?;
+        remove_files(&streams);
         entry.followers.into_iter().try_for_each(|task| self.print_held(task))?;
         self.release(entry.job)
     }
@@ -260,8 +262,8 @@ fn last_error(client: &Client, outputs: &[Output]) -> Result<String, Failure> {
     let Some(stderr) = outputs.iter().find(|output| output.kind == OutputKind::Stderr) else {
         return Ok(String::new());
     };
-    let end =
-        client.read_output_piece(stderr, output_length(stderr).saturating_sub(4_096)).or_fail()?;
+    let stderr = TaskStream::open(client, stderr)?;
+    let end = stderr.piece(stderr.length.saturating_sub(4_096))?;
     let line = error_in(&plain_text(&end));
     Ok(if line.is_empty() { line } else { format!(": {line:.300}") })
 }

@@ -16,6 +16,7 @@ use proto::wire::bytes_of;
 
 use super::inventory::{Started, WaitingRun, task_run};
 use super::job::JobSpec;
+use super::packing::OUTPUT_BYTES;
 use super::results::Outcome;
 use super::storing::SegmentKind;
 use super::worker::{Effect, STOP_TIMEOUT, Worker};
@@ -220,15 +221,15 @@ impl Worker {
     /// Gives up the outputs of cancelled attempts that storage has no room for. They still wait for storage that
     /// is away, unless they keep this worker from other tasks.
     fn end_waits(&mut self, is_killed: impl Fn(&Outcome) -> bool) {
-        let needs_space = self.is_full();
         let gives_way = |outcome: &Outcome| match self.waits.get(&outcome.first_attempt()) {
             // An attempt that has ended as cancelled never waits for room, so that is old news.
             Some(wait) if wait.is_for_room => outcome.cause != Cause::Cancelled,
-            Some(_) => needs_space,
+            Some(_) => self.is_short_of_space,
             None => false,
         };
         self.packing.drop_uploads(|outcome| gives_way(outcome) && is_killed(outcome));
-        if self.storing.waits_for_room() || needs_space && self.storing.trouble().is_some() {
+        let needs_memory = self.packing.bytes() >= OUTPUT_BYTES && self.storing.trouble().is_some();
+        if self.storing.waits_for_room() || needs_memory {
             self.drop_outputs(Cause::Cancelled, is_killed);
         }
     }

@@ -9,6 +9,7 @@ use proto::ids::JobId;
 use proto::status::Cause;
 
 use super::error::RunError;
+use super::passed_streams::PassedStreams;
 use super::task::Task;
 
 #[derive(Debug)]
@@ -17,11 +18,16 @@ pub(crate) struct Attachment {
     pub(super) variables: BTreeMap<OsString, OsString>,
     /// True for each task that has begun. A run makes only small jobs.
     begun: Mutex<BTreeMap<JobId, Vec<bool>>>,
+    pub(super) streams: PassedStreams,
 }
 
 impl Attachment {
     pub(crate) fn of_this_process() -> Attachment {
-        Attachment { variables: std::env::vars_os().collect(), begun: Mutex::default() }
+        Attachment {
+            variables: std::env::vars_os().collect(),
+            begun: Mutex::default(),
+            streams: PassedStreams::default(),
+        }
     }
 
     /// Returns where a task of the run starts. As for a shell, that stays the same folder if it is renamed, or a

@@ -266,6 +266,9 @@ impl CommandRuntime {
     /// Executes a task. If an outage keeps it from starting, or its last save may be torn, begins again
     /// in a new folder.
     fn execute_after(&mut self, mut tries: Tries, task: &Task<'_>, cancel: &Cancel) -> Ending {
+        if let Some(attachment) = &self.context.attachment {
+            attachment.streams.await_reader(self.clock, cancel);
+        }
         let mut folder = match self.folder(task) {
             Ok(folder) => folder,
             Err(error) => {
@@ -374,6 +377,7 @@ impl CommandRuntime {
             _ => ending,
         };
         if has_run && has_outputs && self.context.stores_remains(&ending, task, cancel) {
+            stage.record_files_at_end(&folder, &cancel.only_killing());
             let remains = Remains { stage, _inputs: prepared.as_ref().ok().cloned(), folder };
             return remains.store(ending, &self.context, task);
         }

@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
@@ -22,11 +22,10 @@ use node::unpark::thread_waker;
 use proto::segment::{Output, OutputContent, TREE_OUTPUT};
 use proto::status::OutputKind;
 use proto::time::{Duration, Instant};
-use rustix::fs::OFlags;
 
 use super::cancel::Cancel;
-use super::inside::open_inside;
 use super::listing::shown;
+use super::output_file::{Copies, OutputFile};
 use super::room_claim::Claim;
 use super::storage_view::StorageView;
 use crate::inputs::is_outage;
@@ -116,22 +115,6 @@ fn may_be_of_mount(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EIO)
 }
 
-/// The place of a file that a task has written.
-#[derive(Debug)]
-pub(super) struct OutputFile {
-    pub(super) name: Vec<u8>,
-    pub(super) root: Arc<OwnedFd>,
-    pub(super) path: Vec<u8>,
-    /// True if no later task can change the file.
-    pub(super) is_private: bool,
-}
-
-impl OutputFile {
-    pub(super) fn open(&self) -> io::Result<File> {
-        open_inside(self.root.as_fd(), &self.path, OFlags::empty()).map(File::from)
-    }
-}
-
 #[derive(Debug)]
 struct PlannedFile {
     place: OutputFile,
@@ -188,6 +171,9 @@ pub(super) struct Delivery {
     failure: Option<OutputError>,
     /// The turn of this try, if room is scarce.
     claim: Option<Claim>,
+    /// Where the files in a user's folder are copied before a wait, in which the user may change them.
+    pub(super) folder_for_copies: Option<PathBuf>,
+    copies: Option<Copies>,
     /// False if full storage ends the delivery.
     pub(super) waits_for_room: bool,
     has_waited: bool,
@@ -214,6 +200,8 @@ impl Delivery {
             stamp: u64::MAX,
             failure: None,
             claim: None,
+            folder_for_copies: None,
+            copies: None,
             waits_for_room: true,
             has_waited: false,
             recovery_check_at: None,
@@ -238,7 +226,9 @@ impl Delivery {
         cancel: &Cancel,
     ) -> Result<(), OutputError> {
         self.bytes += plan.length;
-        let may_begin = self.has_begun_all() && self.has_ample_room();
+        // A wait for earlier uploads would let others change the next files before they are read.
+        let may_wait = !place.is_shared || self.uploads.len() < CONCURRENT_UPLOADS;
+        let may_begin = may_wait && self.has_begun_all() && self.has_ample_room();
         self.files.push(PlannedFile { place, plan, open: may_begin.then_some(open) });
         if may_begin { self.begin_next(cancel) } else { Ok(()) }
     }
@@ -295,6 +285,7 @@ impl Delivery {
         let Some(pause) = patience.after(obstacle) else {
             return Err(OutputError::Machine(why));
         };
+        self.copy_shared_files(cancel);
         self.storage.waits().insert(self.attempt, Wait { is_for_room, reason: why });
         self.has_waited = true;
         cancel.wait(self.storage.clock, self.storage.clock.now() + pause);
@@ -307,6 +298,23 @@ impl Delivery {
         self.uploads.clear();
         self.failure = None;
         Ok(())
+    }
+
+    /// A file without a copy is still stored, unless it changes.
+    fn copy_shared_files(&mut self, cancel: &Cancel) {
+        let Some(folder) = self.folder_for_copies.take() else { return };
+        let Ok(copies) = Copies::make(folder) else { return };
+        let shared = self.files.iter_mut().enumerate().filter(|(_, file)| file.place.is_shared);
+        for (number, file) in shared.take_while(|_| !cancel.is_cancelled()) {
+            match copies.add(&file.place, file.open.as_ref(), number) {
+                Ok(copy) => {
+                    file.place = copy;
+                    file.open = None;
+                }
+                Err(error) => tracing::debug!(%error, "an output that waits is not copied"),
+            }
+        }
+        self.copies = Some(copies);
     }
 
     /// Forgets the files, so that they can be added again.

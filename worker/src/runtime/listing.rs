@@ -13,7 +13,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use client::internal::{Code, write_notice};
 use node::keys::holds_keys_with;
@@ -54,6 +54,10 @@ pub(super) struct Sources {
     pub(super) patterns: Vec<String>,
     /// With `--only-changed`, what the patterns matched before the task started.
     pub(super) old: Option<BTreeMap<Vec<u8>, Stamp>>,
+    /// True if it started in a folder of the user's, where others may change its outputs after its end.
+    pub(super) is_in_place: bool,
+    /// What the patterns matched there in the first listing after its end. Later listings keep to that.
+    pub(super) at_end: OnceLock<BTreeMap<Vec<u8>, Stamp>>,
     /// The folder in which the task started, if that is not its scratch folder.
     pub(super) start: Option<PathBuf>,
     /// The task's own copy of its inputs.
@@ -86,6 +90,8 @@ pub(super) struct Listed {
     pub(super) name: Vec<u8>,
     pub(super) mode: u16,
     pub(super) kind: Kind,
+    /// See [`Sources::at_end`]. With another stamp, the file is no longer this attempt's.
+    pub(super) stamp_at_end: Option<Stamp>,
 }
 
 #[derive(Debug)]
@@ -126,7 +132,7 @@ pub(super) struct Listing<'a> {
     pub(super) notes: Vec<String>,
     /// True if data could not be kept through the task's own fault.
     pub(super) has_loss: bool,
-    /// The matches of the patterns, if old ones are to be left out.
+    /// The matches of the patterns, if old or later ones are to be left out.
     pub(super) stamps: BTreeMap<Vec<u8>, Stamp>,
     takes_stamps: bool,
     /// Set while the changes of a mirror are listed. Its links stay links, because they go back among their targets.
@@ -177,10 +183,15 @@ impl<'a> Listing<'a> {
         listing.add_all(&folder.scratch(), OUTPUTS, Some(0))?;
         if !listing.patterns.is_empty() && sources.step.as_ref().is_none_or(StepTask::runs) {
             let first_match = listing.listed.len();
-            listing.takes_stamps = sources.old.is_some();
+            listing.takes_stamps = sources.old.is_some() || sources.is_in_place;
             listing.add_all(sources.start.as_ref().unwrap_or(&folder.scratch()), b"", None)?;
             if let Some(old) = &sources.old {
                 listing.leave_out(old, first_match);
+            }
+            if let Some(at_end) = sources.at_end.get() {
+                listing.leave_out_later(at_end, first_match);
+            } else if sources.is_in_place {
+                sources.at_end.get_or_init(|| listing.stamps.clone());
             }
         }
         if let Some(mirror) = &sources.mirror {
@@ -223,6 +234,15 @@ impl<'a> Listing<'a> {
         }
     }
 
+    /// Removes the matches that have come after the attempt's end.
+    fn leave_out_later(&mut self, at_end: &BTreeMap<Vec<u8>, Stamp>, first_match: usize) {
+        let is_later = |output: &mut Listed| {
+            output.stamp_at_end = at_end.get(&output.name).copied();
+            output.stamp_at_end.is_none()
+        };
+        self.listed.extract_if(first_match.., is_later).for_each(drop);
+    }
+
     fn push(&mut self, name: Vec<u8>, found: &Stat, kind: Kind) {
         self.stamps.extend(self.takes_stamps.then(|| (name.clone(), Stamp::of(found))));
         if self.given_names.is_some() && matches!(kind, Kind::File(..)) {
@@ -230,7 +250,12 @@ impl<'a> Listing<'a> {
             self.times
                 .insert(name.clone(), ModificationTime { seconds: found.st_mtime, nanoseconds });
         }
-        self.listed.push(Listed { name, mode: permissions(found.st_mode), kind });
+        self.listed.push(Listed {
+            name,
+            mode: permissions(found.st_mode),
+            kind,
+            stamp_at_end: None,
+        });
     }
 
     /// Records an unreadable output as a loss if the task is at fault, because it removed a

@@ -4,8 +4,10 @@
 //! waits for that, unless `uploads.rs` takes them over. See `listing.rs` for which files are outputs,
 //! and `delivery.rs` for the way to storage.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -21,10 +23,13 @@ use rustix::fs::{FileType, fstat};
 use super::cancel::Cancel;
 use super::conclusion::FAILURE_PAUSE;
 use super::context::RuntimeContext;
-use super::delivery::{Delivered, Delivery, OutputError, OutputFile};
+use super::delivery::{Delivered, Delivery, OutputError};
 use super::folder::TaskFolder;
 use super::inside::open_root;
 use super::listing::{Kind, Listed, Listing, Private, STREAMS, Sources, shown};
+use super::output_file::OutputFile;
+use super::passed_streams::PassedStreams;
+use super::stamp::Stamp;
 use super::task::{Ending, Task};
 use crate::inputs::Inputs;
 use crate::logic::packing::add_notice;
@@ -67,6 +72,10 @@ pub(super) fn gather(
         Ok(delivered) => context.uploads.add_to(ending, task.id(), delivered),
         Err(_) => ending,
     };
+    let is_stopped = ending.cause == Cause::Cancelled && !task.spec.options.is_transfer;
+    if is_stopped && has_files(folder, sources, &cancel.only_killing()) {
+        let _ = folder.explain("the files of this attempt are not kept: its worker has stopped");
+    }
     match (ending.state, ending.cause) {
         // A task that could not start has the reason on standard error.
         (TaskState::Lost, Cause::Cancelled)
@@ -87,6 +96,10 @@ pub(super) fn gather(
         }
     };
     let mut gathering = Gathering::new(context.delivery(task), cancel, folder.user());
+    // A process that is left could still write to a stream.
+    if sources.private == Private::All && task.spec.description.is_of_local_run() {
+        gathering.passed_streams = context.attachment.as_ref().map(|it| &it.streams);
+    }
     if is_done {
         gathering.private = sources.private;
         gathering.inputs = Some(&context.inputs);
@@ -119,6 +132,13 @@ pub(super) fn gather(
             Ending::of(TaskState::Lost, 0, Cause::OutputFailed)
         }
     }
+}
+
+/// The files of a run's failed tasks never come home, and those of a flow's step include its report.
+fn has_files(folder: &TaskFolder, sources: &Sources, cancel: &Cancel) -> bool {
+    sources.mirror.is_none()
+        && sources.step.is_none()
+        && Listing::of(folder, sources, cancel).is_ok_and(|listing| !listing.listed.is_empty())
 }
 
 /// Stores the outputs of a cancelled attempt. It waits for storage that is away. If that has no room, stores the
@@ -186,8 +206,11 @@ struct Gathering<'a> {
     /// It does not hold for streams.
     size_limit: Option<SizeLimit>,
     private: Private,
+    /// See [`Sources::is_in_place`].
+    is_in_place: bool,
     /// The owner of the cache that adopts private files.
     inputs: Option<&'a Inputs>,
+    passed_streams: Option<&'a PassedStreams>,
 }
 
 impl<'a> Gathering<'a> {
@@ -200,7 +223,9 @@ impl<'a> Gathering<'a> {
             space: SPACE,
             size_limit: None,
             private: Private::Nothing,
+            is_in_place: false,
             inputs: None,
+            passed_streams: None,
         }
     }
 
@@ -220,6 +245,8 @@ impl<'a> Gathering<'a> {
         sources: &Sources,
         is_done: bool,
     ) -> Result<bool, OutputError> {
+        self.is_in_place = sources.is_in_place;
+        self.delivery.folder_for_copies = sources.is_in_place.then(|| folder.path().join("copies"));
         let mut patience = Patience::default();
         let (mut listing, of_dropped) = loop {
             match self.files(folder, sources, is_done) {
@@ -310,7 +337,7 @@ impl<'a> Gathering<'a> {
 
     fn add(
         &mut self,
-        Listed { name, mode, kind }: Listed,
+        Listed { name, mode, kind, stamp_at_end }: Listed,
         listing: &mut Listing<'_>,
         scratch: &Path,
     ) -> Result<(), OutputError> {
@@ -321,8 +348,9 @@ impl<'a> Gathering<'a> {
                 let root = &listing.roots[root];
                 let owner = self.user.filter(|_| !root.is_input);
                 let is_private = self.private != Private::Nothing && root.path == scratch;
-                let place =
-                    OutputFile { name: name.clone(), root: root.open.clone(), path, is_private };
+                let is_shared = self.is_in_place && root.path != scratch && !root.is_input;
+                let root = root.open.clone();
+                let place = OutputFile { name: name.clone(), root, path, is_private, is_shared };
                 let file = match place.open() {
                     Ok(file) => file,
                     Err(error) => return Ok(listing.record_unreadable(&name, error)?),
@@ -333,7 +361,7 @@ impl<'a> Gathering<'a> {
                     limit.is_exceeded = true;
                     return Ok(());
                 }
-                match self.content(file, place, owner) {
+                match self.content(file, place, owner, stamp_at_end) {
                     Err(OutputError::Task(note)) => {
                         listing.lose(note);
                         return Ok(());
@@ -364,14 +392,23 @@ impl<'a> Gathering<'a> {
         let is_private = self.private == Private::All;
         let kinds = [OutputKind::Stdout, OutputKind::Stderr];
         for ((kind, name), is_cut) in kinds.into_iter().zip(STREAMS).zip(was_cut) {
+            if let Some(passed) = self.passed_streams.filter(|_| !is_cut)
+                && let path = folder.path().join(OsStr::from_bytes(name))
+                && let Some(output) = passed.pass(&path, kind, self.delivery.attempt)
+            {
+                folder.has_given_stream = true;
+                self.outputs.push(output);
+                continue;
+            }
             let place = OutputFile {
                 name: name.to_vec(),
                 root: root.clone(),
                 path: name.to_vec(),
                 is_private,
+                is_shared: false,
             };
             let content = match place.open() {
-                Ok(file) => self.content(file, place, self.user),
+                Ok(file) => self.content(file, place, self.user, None),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => Err(OutputError::Task(error.to_string())),
             };
@@ -401,6 +438,7 @@ impl<'a> Gathering<'a> {
         file: File,
         mut place: OutputFile,
         owner: Option<TaskUser>,
+        stamp_at_end: Option<Stamp>,
     ) -> Result<OutputContent, OutputError> {
         let name = &place.name;
         if self.cancel.is_cancelled() {
@@ -418,10 +456,19 @@ impl<'a> Gathering<'a> {
             let text = format!("the output {} belongs to another user than the task", shown(name));
             return Err(OutputError::Task(text));
         }
+        let check_stamp = || match stamp_at_end {
+            Some(stamp) if fstat(&file).is_ok_and(|now| Stamp::of(&now) != stamp) => {
+                let text = "is not kept: it has changed since this attempt ended";
+                Err(OutputError::Task(format!("the output {} {text}", shown(name))))
+            }
+            _ => Ok(()),
+        };
+        check_stamp()?;
         let space = self.space.min(PACKED_OUTPUT_BYTES);
         if u64::try_from(found.st_size).is_ok_and(|length| length <= space as u64) {
             let mut bytes = Vec::with_capacity(found.st_size as usize);
             (&file).take(space as u64 + 1).read_to_end(&mut bytes)?;
+            check_stamp()?;
             // The file may have grown in the meantime.
             if bytes.len() <= space {
                 self.space -= bytes.len();
@@ -434,6 +481,7 @@ impl<'a> Gathering<'a> {
             .client
             .plan_of(&path)
             .map_err(|error| OutputError::of_client(name, &error))?;
+        check_stamp()?;
         place.is_private &= found.st_nlink == 1;
         if place.is_private
             && let Some(cache) = self.inputs.and_then(Inputs::cache)

@@ -119,12 +119,23 @@ impl Stage {
     ) -> Result<(), RunError> {
         self.sources.old = Some(BTreeMap::new());
         let old = Listing::of(folder, &self.sources, cancel).map_err(RunError::of_copying)?.stamps;
+        self.sources.at_end.take();
         let now = time_of_day();
         if let Some(pause) = old.values().map(|stamp| stamp.rest_of_tick(now)).max() {
             cancel.wait(clock, clock.now() + pause);
         }
         self.sources.old = Some(old);
         Ok(())
+    }
+
+    /// Records what matches the patterns in place, before the slot lets a retry write there.
+    pub(super) fn record_files_at_end(&self, folder: &TaskFolder, cancel: &Cancel) {
+        let sources = &self.sources;
+        if sources.is_in_place && !sources.patterns.is_empty() && sources.at_end.get().is_none() {
+            let _ = Listing::of(folder, sources, cancel);
+            // If that has failed, no match counts as the attempt's.
+            sources.at_end.get_or_init(BTreeMap::new);
+        }
     }
 
     /// Prepares to find the files that the task leaves in a folder which is deleted after it.
@@ -206,6 +217,7 @@ impl Stage {
             self.sources.start = Some(mirror.root.join(&mirror.start));
             return Ok(());
         }
+        self.sources.is_in_place = matches!(start, Start::InPlace(_));
         self.sources.start = match (start, view) {
             (Start::Scratch, _) => None,
             (Start::Workdir, _) if folder.has_checkpoints && folder.work().exists() => {

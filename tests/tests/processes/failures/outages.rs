@@ -83,6 +83,59 @@ fn cancelled_attempts_keep_their_outputs_through_an_outage_of_storage() {
 }
 
 #[test]
+fn an_output_in_place_that_waits_keeps_its_content_while_the_user_changes_the_file() {
+    if !has(Need::Root) {
+        return;
+    }
+    let lab = start(Equipment { has_small_disks: true, ..Equipment::default() });
+    lab.shrink_disks(15 << 19);
+    let script = "cd $HERE; head -c 24M /dev/urandom | tee wanted >result";
+    submit_gated(&lab, "first", "--in-place --output result", script);
+    lab.site.await_ok("touch go; remuda explain first | grep 'no room'");
+    lab.site.ok("echo changed >result");
+    assert!(lab.storage.values().flatten().all(|disk| disk.resize(DISK_BYTES)));
+    lab.site.prints(
+        "remuda wait first >&2; remuda cat job:first/0/result | cmp - wanted; cat runs result",
+        "first\nchanged\n",
+    );
+}
+
+#[test]
+fn a_done_task_in_place_stores_no_file_that_was_written_after_its_end() {
+    let mut lab = start(Equipment::default());
+    let script = "cd $HERE; mkdir -p out; for n in $(seq 70); do seq $n 20000 >out/$n; done
+        echo own >out/z; touch ended";
+    submit_gated(&lab, "first", "--in-place --output out", script);
+    lab.site.stop("storage-1", Signal::KILL);
+    lab.site.await_ok("touch go; test -e ended");
+    // The worker reports this stage before it reads the files.
+    lab.site.await_ok("remuda explain first | grep 'being stored\\|outputs wait'");
+    lab.site.ok("sleep 3; echo later >out/z");
+    lab.site.restart("storage-1");
+    lab.site
+        .prints("remuda wait first >&2; remuda cat job:first/0/out/z; cat runs", "own\nfirst\n");
+}
+
+#[test]
+fn a_cancelled_attempt_in_place_keeps_no_file_of_its_retry() {
+    let mut lab = start(Equipment::default());
+    let script = "cd $HERE; count=$(wc -l <runs); echo $count >$count.txt; echo $count >small.txt
+        yes $count | head -c 1M >large.txt; touch wrote-$count; test $count = 2 || sleep 999";
+    submit_gated(&lab, "run", "--in-place --output '*.txt'", script);
+    lab.site.await_ok("touch go; test -e wrote-1");
+    lab.site.stop("storage-1", Signal::KILL);
+    lab.site.ok("remuda cancel run; remuda retry run --cancelled");
+    lab.site.await_ok("test -e wrote-2");
+    lab.site.restart("storage-1");
+    lab.site.await_ok("remuda wait run; remuda ls job:run/0@1 >names");
+    lab.site.prints(
+        "for name in {1,2,small,large}.txt; do remuda cat job:run/0@1/$name || :; done 2>said | uniq
+        remuda cat job:run/0@1/stderr | grep -c 'large.txt is not kept: it has changed'",
+        "1\n1\n",
+    );
+}
+
+#[test]
 fn an_output_that_is_an_unread_input_waits_for_storage() {
     if !has(Need::Fuse) {
         return;

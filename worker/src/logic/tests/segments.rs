@@ -284,16 +284,18 @@ impl Fixture {
 }
 
 #[test]
-fn the_segment_of_a_cancelled_task_waits_until_its_worker_needs_the_space() {
+fn the_segment_of_a_cancelled_task_waits_until_its_worker_needs_the_memory() {
     let mut fixture = Fixture::registered();
-    fixture.hear(PRIMARY, &dispatch(0..1).record());
+    fixture.hear(PRIMARY, &dispatch(0..200).record());
     fixture.end_with(0, 1, TaskState::Done, 20);
     let put = fixture.puts().remove(0);
     let refusal = Refusal::new(ErrorCode::NotAllowed, BlockPut::TYPE, "not now");
     fixture.hear_storage(refusal.to_record(put.request), put.request);
     fixture.kill(0..1);
     assert_eq!(fixture.reported().1, []);
-    fixture.handle(Event::Space { is_short: true });
+    while let Some((slot, count)) = fixture.first_busy() {
+        fixture.end_with(slot, count, TaskState::Done, 1_000_000);
+    }
     fixture.kill(0..1);
     assert_eq!(fixture.reported().1, [(0..1, FileId(0))]);
 }

@@ -110,7 +110,7 @@ impl Listing<'_> {
         File::create_new(path)?.write_all(content)?;
         let kind = Kind::File(self.root(folder.path(), true)?, name.into());
         // The first output with a name keeps it.
-        self.listed.insert(0, Listed { name: name.into(), mode: 0o644, kind });
+        self.listed.insert(0, Listed { name: name.into(), mode: 0o644, kind, stamp_at_end: None });
         Ok(())
     }
 
