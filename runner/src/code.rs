@@ -40,7 +40,11 @@ impl Code {
                 line.split(|letter: char| !letter.is_alphanumeric() && !"-_".contains(letter)),
             );
             let has = |word: &str| words.contains(&word);
-            ["copytree", "make_archive", "rsync", "tar", "tarfile"].into_iter().any(has)
+            let unpacks = words.windows(2).any(|pair| {
+                pair[0] == "tar" && pair[1].trim_start_matches('-').starts_with(['x', 't'])
+            });
+            ["copytree", "make_archive", "rsync", "tarfile"].into_iter().any(has)
+                || has("tar") && (!unpacks || line.matches("tar ").count() > 1)
                 || (has("cp") || has("zip")) && is_recursive(&words)
         };
         self.lines().any(copies)

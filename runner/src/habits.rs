@@ -6,8 +6,8 @@ use terminal::failure::Failure;
 use crate::placeholder::Offer;
 
 /// The words that are syntax in a shell, and so a mistake among arguments.
-const OPERATORS: [&str; 12] =
-    ["|", "||", "|&", "&", "&&", "<", ">", ">>", "2>", "2>>", "&>", "2>&1"];
+const OPERATORS: [&str; 14] =
+    ["|", "||", "|&", "&", "&&", "<", ">", ">>", "2>", "2>>", "&>", "2>&1", ">&2", "1>&2"];
 
 /// The placeholders of `remuda submit`, and of `parallel --plus`.
 const OF_SUBMIT: [&str; 7] = ["line", "index", "file", "path", "name", "stem", "dir"];
@@ -43,7 +43,7 @@ pub(crate) fn refuse_look_alike(
         // Formats of curl and rpm, and revisions of git, have such braces.
         _ if before.last().is_some_and(|last| b"%@^".contains(last)) => return Ok(()),
         "%" => "to give each task a GPU of its own, use --resource gpu=1".to_owned(),
-        _ if OF_PLUS.contains(&inner) => CHANGE_IN_BASH.to_owned(),
+        _ if OF_PLUS.contains(&inner) || changes_item(inner) => CHANGE_IN_BASH.to_owned(),
         _ if is_number => {
             "a task gets further values from another :::, from --colsep, or with -n".to_owned()
         }
@@ -57,6 +57,13 @@ pub(crate) fn refuse_look_alike(
         _ => return Ok(()),
     };
     Err(Failure::usage(format!("{{{inner}}} is not a placeholder of this run")).hint(hint))
+}
+
+/// Returns true for `%end`, `#start` and `/old/new` of `parallel --plus`, but not for the tags of templates.
+fn changes_item(inner: &str) -> bool {
+    let is_cut = inner.starts_with(['%', '#']) && !inner.ends_with(['%', '#']);
+    let is_replacement = inner.starts_with('/') && inner.trim_matches(['/', '.']).contains('/');
+    (is_cut || is_replacement) && !inner.contains([' ', ','])
 }
 
 /// Returns true for the texts around the braces of `chr{2}.txt`, but not of `\d{2}.txt`.
@@ -100,6 +107,14 @@ pub(crate) fn refuse_parameter_as_variable(
 
 pub(crate) fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {
     let words = Vec::from_iter(typed.iter().map(|word| String::from_utf8_lossy(word).into_owned()));
+    // Before the item, or behind a flag, a word such as `>chr1` is a pattern or a value.
+    let follows_operands = |position: usize| {
+        let before = &words[..position];
+        before.iter().any(|word| word.contains('{'))
+            && before.last().is_some_and(|word| !word.starts_with('-'))
+    };
+    // Parallel joins several words into one text.
+    let is_open_text = words[0].trim_end().ends_with([';', '|', '&']);
     let is_syntax = |position: usize| match words[position].as_str() {
         // It ends the command of `find -exec`, and is the separator of `cut -d`.
         ";" => {
@@ -110,10 +125,11 @@ pub(crate) fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {
             let is_last = position + 1 == words.len();
             let begins_as_syntax =
                 ["2>/", ">/dev/", "&>/", "| "].iter().any(|start| word.starts_with(start))
-                    || word.starts_with('>') && word.contains('{');
-            // Parallel joins several words into one text.
-            let is_open_text = position == 0 && word.trim_end().ends_with([';', '|', '&']);
-            OPERATORS.contains(&word) || is_last && begins_as_syntax || is_open_text
+                    || word.starts_with('>') && word.contains('{')
+                    || word.starts_with(['>', '|']) && follows_operands(position);
+            OPERATORS.contains(&word)
+                || is_last && begins_as_syntax
+                || position == 0 && is_open_text
         }
     };
     let Some(operator) = (0..words.len()).find(|position| is_syntax(*position)) else {
@@ -123,6 +139,7 @@ pub(crate) fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {
         let is_command_text = position == 0 && !std::path::Path::new(word).exists();
         let needs_no_quotes = is_syntax(position)
             || is_command_text
+            || is_open_text && words[0].len() > 1
             || word == "["
             || word == "]"
             || shell::is_plain(word.replace(['{', '}', '#'], "x").as_bytes());

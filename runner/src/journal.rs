@@ -144,6 +144,28 @@ impl Journals {
         Ok(journal)
     }
 
+    /// Returns once no other run of this command goes on. Others that wait for the same stay behind the
+    /// returned lock. `before_wait` is called if that takes time.
+    pub(crate) fn await_turn(&self, before_wait: impl FnOnce()) -> Result<File, Failure> {
+        let wait = || -> io::Result<File> {
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+            // A folder takes a lock too, and a file there would need a meaning.
+            let turn = File::open(&self.0)?;
+            let living =
+                || entries_of(&self.0).into_iter().find(|it| is_journal(it) && is_alive(it));
+            if turn.try_lock().is_err() || living().is_some() {
+                before_wait();
+            }
+            // NFS locks only what is open for writing. The journals still hold this run back.
+            let _ = turn.lock();
+            while let Some(journal) = living() {
+                File::open(journal)?.lock_shared()?;
+            }
+            Ok(turn)
+        };
+        wait().context(|| format!("use {}", self.0.display()))
+    }
+
     pub(crate) fn read(&self) -> Result<History, Failure> {
         let mut history = History::default();
         for path in entries_of(&self.0).into_iter().filter(|path| is_journal(path)) {

@@ -1,6 +1,7 @@
-//! Holds a run back while a killed run of the same command has tasks that write to the same files.
+//! Holds a run back while another run of the same command, or a killed one, has tasks that write to the same files.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::time::Duration;
 
 use client::find::ClusterLookup;
@@ -17,9 +18,20 @@ use terminal::output;
 use crate::flags::Run;
 use crate::journal::Journals;
 use crate::journal::writers::Writer;
-use crate::site::cluster_name;
+use crate::site::{cluster_name, is_nested};
 
 const WORKER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Lets `--resume` wait for the other runs of its command, whose tasks it would otherwise repeat. Keep the
+/// result until the run has its own journal.
+pub(crate) fn await_living_runs(journals: &Journals, flags: &Run) -> Result<Option<File>, Failure> {
+    // A run inside a task could wait for its own parent.
+    if !flags.resume || is_nested() {
+        return Ok(None);
+    }
+    let note = || output::note(Code::Continues, "waiting for another run of this command to end");
+    journals.await_turn(note).map(Some)
+}
 
 /// It must come before the run's own journal, so that Ctrl-C leaves all to `--resume`.
 pub(crate) fn await_earlier_tasks(journals: &Journals, flags: &Run) -> Result<(), Failure> {

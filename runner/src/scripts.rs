@@ -56,6 +56,11 @@ impl CommandCode {
         CommandCode { typed: typed.collect(), words: words.to_vec(), called: OnceCell::new() }
     }
 
+    /// Returns the command's words as one text.
+    pub(crate) fn line(&self) -> Code {
+        Code::typed(&self.words.join(&b' '), true)
+    }
+
     pub(crate) fn called(&self) -> &[Code] {
         self.called.get_or_init(|| called_by(&self.words))
     }

@@ -164,6 +164,10 @@ impl Selection {
         Ok(())
     }
 
+    pub(crate) fn note_all_unnamed(&mut self) {
+        self.note_unnamed(&self.folder.clone(), |_| true);
+    }
+
     /// Leaves out what nearly every project has: the entries of the current folder itself, and the traces of tools.
     pub(crate) fn note_unnamed_in_subfolders(&mut self) {
         let folder = self.folder.clone();

@@ -72,11 +72,15 @@ pub(crate) enum Kind {
     },
 }
 
+/// Returns true for a run inside a task.
+pub(crate) fn is_nested() -> bool {
+    std::env::var_os("REMUDA_TASK").is_some()
+}
+
 /// Returns the cluster that the user has named.
 pub(crate) fn cluster_name(flag: Option<String>) -> Option<String> {
     // Each task has that variable. A run inside one would wait for the slot that it takes.
-    let is_nested = std::env::var_os("REMUDA_TASK").is_some();
-    let name = flag.or(std::env::var(find::VARIABLE).ok().filter(|_| !is_nested));
+    let name = flag.or(std::env::var(find::VARIABLE).ok().filter(|_| !is_nested()));
     let name = name.filter(|name| !name.is_empty())?;
     let folder = match ClusterLookup::of_process(Some(name.clone())).find() {
         Ok(found) => found.folder,
@@ -468,8 +472,13 @@ fn selection_of(flags: &Run, code: &CommandCode, folder: &Path) -> Result<Select
     let mut selection = Selection::of(folder, flags.allow_large)?;
     selection.included = included(flags, folder).collect();
     selection.add_included()?;
-    // A script may compute the name of the folder that it copies.
-    if code.called().iter().any(Code::copies_folders) {
+    let typed = code.line();
+    if typed.copies_folders() && typed.words().any(|word| [".", "./", "{//}"].contains(&word)) {
+        selection.note_all_unnamed();
+    // A pattern or a script may compute the name of the folder that is copied.
+    } else if typed.copies_folders() && typed.text.contains('*')
+        || code.called().iter().any(Code::copies_folders)
+    {
         selection.note_unnamed_in_subfolders();
     }
     // A hidden path may be named only so that it comes back.

@@ -59,6 +59,7 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
         return print_commands(tasks);
     }
     open_folder::close_left();
+    let turn = overlap::await_living_runs(&journals, flags)?;
     overlap::await_earlier_tasks(&journals, flags)?;
     let site = Site::open(flags, &code, &folder)?;
     tasks.slot_count = site.slot_count;
@@ -67,6 +68,7 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     tasks.naming = site.naming();
     tasks.code_check = site.check_for_items();
     let journal = journals.begin(flags.resume)?;
+    drop(turn);
     site.writer().iter().try_for_each(|writer| journal.add_writer(writer))?;
     EventLoop::new(flags, site, journal)?.run(tasks, has_pipe, &journals)
 }

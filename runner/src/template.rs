@@ -431,7 +431,7 @@ fn take_slots(
             _ if place.is(Quoting::Inert) => {}
             None if place.interpreter.is_some()
                 || place.is(Quoting::Single)
-                || place.is(Quoting::Unknown) => {}
+                || place.is(Quoting::Unknown) && inner != "%" => {}
             None => {
                 habits::refuse_look_alike(before, inner, &text[start + inner.len() + 2..], offer)?
             }

@@ -82,6 +82,12 @@ pub fn reader_after(words: &[impl AsRef<[u8]>]) -> Option<Reader> {
             }
             "nix-shell" => has_option("--run") || has_option("--command"),
             "sbatch" => has_option("--wrap"),
+            "split" => has_option("--filter"),
+            "make" => has_option("--eval") || follows(&['E']),
+            "rsync" => has_option("--rsh") || has_option("--rsync-path") || has_option("-e"),
+            "tar" => ["-I", "--use-compress-program", "--to-command"].into_iter().any(has_option),
+            // An alias or a pager among its settings is a command.
+            "git" => rest.len() == 1 && has_option("-c"),
             "env" => follows(&['S']) && rest.iter().all(|word| is_short(word)),
             "perl" | "ruby" | "node" | "Rscript" | "R" | "julia" | "lua" | "mysql" | "gnuplot" => {
                 follows(&['e', 'E'])

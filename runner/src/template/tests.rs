@@ -128,7 +128,14 @@ fn other_interpreters_get_a_warning_only_for_a_value_that_could_harm() {
 
 #[test]
 fn habits_that_would_do_something_else_are_refused() {
-    let commands: [&[&str]; 10] = [
+    let commands: [&[&str]; 17] = [
+        &["echo", "{}", ">>log"],
+        &["echo", "{}", "|wc"],
+        &["echo", "{}", ">&2"],
+        &["cp", "{}", "{%_demo}.bak"],
+        &["echo", "{#a_}"],
+        &["echo", "{/old/new}"],
+        &["echo $(({%} - 1))"],
         &["a", "{}", ";", "b"],
         &["a", ">{}"],
         &["a {..}"],
@@ -142,6 +149,15 @@ fn habits_that_would_do_something_else_are_refused() {
     ];
     for command in commands {
         assert!(template(command, false).is_err(), "{command:?}");
+    }
+    let plain: [&[&str]; 4] = [
+        &["grep", ">chr1", "{}"],
+        &["grep", "{}", "-e", ">chr1"],
+        &["echo", "{%raw%}", "{# a #}", "{}"],
+        &["ls {/usr/a,/usr/b}/{}"],
+    ];
+    for command in plain {
+        assert!(template(command, false).is_ok(), "{command:?}");
     }
 }
 

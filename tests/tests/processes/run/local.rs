@@ -1,6 +1,9 @@
 //! Tests runs on this machine, without a cluster of the user's.
 
+use cluster_tests::needs::{Need, has};
+
 use crate::support::closed_site::Site;
+use crate::support::small_disk::SmallDisk;
 
 #[track_caller]
 fn prints(script: &str, wanted: &str) {
@@ -130,8 +133,9 @@ fn a_low_limit_of_open_files_gives_fewer_slots_and_loses_no_task() {
 #[test]
 fn the_hint_for_a_lone_redirection_is_a_command_that_works() {
     prints(
-        r#"echo x >a; run 'wc -l {}' '>' {}.o ::: a 2>said || eval "$(sed -n 's/.*one word: remuda //p' said) ::: a"; cat a.o"#,
-        "1 a\n",
+        r#"echo x >a; run 'wc -l {}' '>' {}.o ::: a 2>said || eval "$(sed -n 's/.*one word: remuda //p' said) ::: a"; cat a.o
+        run 'f={};' 'echo "$f"' ::: a 2>said || eval "$(sed -n 's/.*one word: remuda //p' said) ::: a""#,
+        "1 a\na\n",
     );
 }
 
@@ -227,5 +231,35 @@ fn slips_in_a_command_get_an_error_that_names_the_right_form() {
         own() { :; }; slip 'export -f own' 'own {}' ::: a; slip 'give no command' {} ::: 'echo a'
         run --param lr=1 'lr={lr}; echo ${lr}'; run echo '\d{2}.txt' 'ab{2}' ::: a"#,
         "1\n1\n1\n1\n1\n\\d{2}.txt ab{2} a\n",
+    );
+}
+
+#[test]
+fn a_run_prints_more_than_its_state_folder_holds_also_to_a_slow_reader() {
+    if !has(Need::Root) {
+        return;
+    }
+    let site = Site::empty();
+    let _disk = SmallDisk::mount(site.home.place().join("disk"), "300m");
+    super::project::prints(
+        &site.home,
+        "",
+        r#"export REMUDA_RUN_FOLDER=$TOP/disk
+        run -j2 'yes {} | head -c 5M' ::: {1..80} | { sleep 3; wc -c; }
+        big='yes {} | head -c 40M'; run -k --tag "$big | tr -d '\n'; echo" ::: a b | cut -c-4
+        run "$big >&2; echo last >&2; false" ::: a 2>&1 | tail -n 1 | grep -o 'code 1: last'
+        while ls -d $TOP/disk/machines/*/cluster >&2; do sleep 0.2; done"#,
+        "419430400\na\taa\nb\tbb\ncode 1: last\n",
+    );
+}
+
+#[test]
+fn a_resume_waits_for_a_run_that_goes_on() {
+    prints(
+        r#"work='echo x >>{}; until test -e go; do sleep 0.05; done'
+        remuda run "$work" ::: a b & await test -e a
+        for it in 1 2; do remuda run --resume "$work" ::: a b c 2>../said$it & await grep -q waiting ../said$it; done
+        touch go; wait; cat a b c | wc -l"#,
+        "3\n",
     );
 }
