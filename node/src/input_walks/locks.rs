@@ -1,75 +1,115 @@
-//! Finds the inputs on which a text takes a lock.
+//! Finds the inputs on which a text may take a lock. A lock that it cannot place counts for all.
 
 use std::collections::BTreeSet;
 
 use super::text::after;
 
+/// The names with which shells and other languages take a lock.
+const MARKS: [&str; 3] = ["flock", "lockf", "LOCK_EX"];
+
+/// Returns the paths among the inputs that a word stands for.
+type Locate<'a> = &'a dyn Fn(&str) -> Vec<String>;
+
 /// What the commands so far lock, as patterns from the folder of inputs. An empty one is that folder.
 #[derive(Default)]
 pub(super) struct Locks {
     named: Vec<String>,
-    /// The paths that get a descriptor of their own, as in `exec 9<FILE`.
-    opened: Vec<String>,
+    /// What gets a descriptor of its own, as in `exec 9<FILE`. It is `None` until something does.
+    opened: Option<Vec<String>>,
     locks_descriptor: bool,
-    /// The variables whose values a program gives, and the links to inputs that the text makes.
-    unknown: BTreeSet<String>,
+    /// The variables that the text computes, and the links that it makes.
+    computed: BTreeSet<String>,
 }
 
 impl Locks {
-    /// `locate` returns the paths among the inputs that a word stands for.
-    pub(super) fn follow(&mut self, words: &[&str], locate: &dyn Fn(&str) -> Vec<String>) {
-        self.note_unknown(words, locate);
-        let paths_of = |word: &str| match locate(word) {
-            // A placeholder has lost its braces.
-            _ if word.starts_with("input:") => vec![word["input:".len()..].to_owned()],
-            paths if paths.is_empty() && self.may_be_any_input(word) => vec![String::new()],
-            paths => paths,
-        };
-        let opened = Vec::from_iter(opened_in(words).into_iter().flat_map(paths_of));
-        if let Some(arguments) = after(words, "flock") {
+    /// Takes the text as it is written. Its words will have lost the default of `${LOCK:-$DATA/lock}`.
+    pub(super) fn in_text(text: &str) -> Locks {
+        let expansions = text.split("${").skip(1).filter_map(|rest| rest.split('}').next());
+        let defaults = expansions.filter_map(|inner| inner.split_once(':'));
+        // A default that begins with `${` ends here after its sign.
+        let computed = defaults.filter(|(_, default)| default.contains('$') || default.len() == 1);
+        Locks {
+            computed: computed.map(|(name, _)| format!("${name}")).collect(),
+            ..Locks::default()
+        }
+    }
+
+    pub(super) fn follow(&mut self, words: &[&str], locate: Locate<'_>) {
+        self.note_computed(words, locate);
+        for file in opened_in(words) {
+            let paths = self.paths_of(file, locate);
+            self.opened.get_or_insert_default().extend(paths);
+        }
+        let gets_paths = words.iter().any(|word| *word == "xargs" || word.starts_with("-exec"));
+        for (position, word) in words.iter().enumerate() {
+            let mut names = word.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+            if !names.any(|name| MARKS.contains(&name)) {
+                continue;
+            }
+            if gets_paths || !["flock", "/bin/flock", "/usr/bin/flock"].contains(word) {
+                self.named.push(String::new());
+                continue;
+            }
             let is_path = |word: &&&str| {
                 !word.starts_with('-') && !word.contains(['<', '>']) && word.parse::<f64>().is_err()
             };
-            let path = arguments.iter().find(is_path);
-            let before = &words[..words.len() - arguments.len()];
-            let gets_path = before.iter().any(|word| *word == "xargs" || word.starts_with("-exec"));
-            let paths =
-                if gets_path { Some(vec![String::new()]) } else { path.map(|it| paths_of(it)) };
-            self.named.extend(paths.unwrap_or_default());
+            let path = words[position + 1..].iter().find(is_path);
             // A variable may be that of `{fd}<FILE`.
-            self.locks_descriptor |= path.is_none_or(|word| !word.contains('/'));
+            let may_be_descriptor = |word: &&str| self.opened.is_some() && !word.contains('/');
+            self.locks_descriptor |= path.is_none_or(may_be_descriptor);
+            self.named.extend(path.map(|word| self.paths_of(word, locate)).unwrap_or_default());
         }
-        self.opened.extend(opened);
-        // Python, Perl and others have this name, and their paths are beyond this reading.
-        if words.iter().any(|word| word.contains("LOCK_EX")) {
-            self.named.push(String::new());
-        }
-    }
-
-    fn note_unknown(&mut self, words: &[&str], locate: &dyn Fn(&str) -> Vec<String>) {
-        // A command ends at the parenthesis of `NAME=$(…)`, or at a backtick.
-        let assigned = words.last().and_then(|word| word.trim_end_matches('$').strip_suffix('='));
-        let read = after(words, "read").into_iter().flatten().copied();
-        self.unknown.extend(read.chain(assigned).map(|name| format!("${name}")));
-        if let Some([sources @ .., link]) = after(words, "ln")
-            && sources.iter().any(|word| !locate(word).is_empty())
-        {
-            let names = sources.iter().filter_map(|source| source.rsplit('/').next());
-            self.unknown.extend(names.chain([*link]).map(str::to_owned));
-        }
-    }
-
-    /// A lone `$` is what a command keeps of a substitution.
-    fn may_be_any_input(&self, path: &str) -> bool {
-        let first_part = path.trim_start_matches("./").split('/').next().unwrap_or(path);
-        first_part == "$" || self.unknown.contains(first_part) || self.unknown.contains(path)
     }
 
     pub(super) fn into_paths(mut self) -> Vec<String> {
         if self.locks_descriptor {
-            self.named.append(&mut self.opened);
+            self.named.extend(self.opened.unwrap_or(vec![String::new()]));
         }
         self.named
+    }
+
+    fn paths_of(&self, word: &str, locate: Locate<'_>) -> Vec<String> {
+        // A placeholder has lost its braces.
+        if let Some(path) = word.strip_prefix("input:") {
+            return vec![path.to_owned()];
+        }
+        let paths = locate(word);
+        if paths.is_empty() && !self.lies_elsewhere(word, locate) {
+            return vec![String::new()];
+        }
+        paths
+    }
+
+    /// Returns true for a path that is written out, or begins with a variable of the task's surroundings.
+    fn lies_elsewhere(&self, path: &str, locate: Locate<'_>) -> bool {
+        if path.starts_with(['/', '~']) {
+            return true;
+        }
+        let first_part = path.trim_start_matches("./").split('/').next().unwrap_or(path);
+        let is_plain = match first_part.strip_prefix('$') {
+            Some(name) => {
+                name.starts_with(|letter: char| letter.is_ascii_alphabetic())
+                    && name.bytes().all(crate::shell::is_of_name)
+                    // After a `cd` to the inputs, its value may be a relative path.
+                    && (path.contains('/') || locate(".").is_empty())
+            }
+            None => !path.is_empty() && !path.contains("input:"),
+        };
+        is_plain && locate(path).is_empty() && !self.computed.contains(first_part)
+    }
+
+    fn note_computed(&mut self, words: &[&str], locate: Locate<'_>) {
+        // A command ends at the parenthesis of `NAME=$(…)`, or at a backtick.
+        let assignments = words.iter().filter_map(|word| word.split_once('='));
+        let assigned = assignments.filter(|(_, value)| !self.lies_elsewhere(value, locate));
+        let mut names = Vec::from_iter(assigned.map(|(name, _)| name));
+        names.extend(after(words, "read").into_iter().flatten());
+        names.extend(after(words, "for").and_then(<[_]>::first));
+        self.computed.extend(names.into_iter().map(|name| format!("${name}")));
+        if let Some(operands) = after(words, "ln") {
+            let names = operands.iter().filter_map(|path| path.rsplit('/').next());
+            self.computed.extend(names.map(str::to_owned));
+        }
     }
 }
 

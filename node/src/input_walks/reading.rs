@@ -57,9 +57,10 @@ impl Walks {
         let text = Vec::from_iter([command].into_iter().chain(texts)).join("\n");
         let mut bodies = functions_in(&text);
         bodies.extend(scripts.iter().map(|script| (script.name.as_str(), script.text.as_str())));
+        let locks = Locks::in_text(&text);
         let text = plain(&with_arguments_first(&text));
         let has_inner_shell = may_have_argument_zero(&text);
-        let mut reading = Reading { bodies, has_inner_shell, ..Reading::default() };
+        let mut reading = Reading { bodies, locks, has_inner_shell, ..Reading::default() };
         reading.read(&text, Variables::at_start());
         let mut all = reading.found;
         all.locked = reading.locks.into_paths();
