@@ -41,6 +41,10 @@ const UNCHECKED_BYTES: u64 = 8 << 20;
 /// The interval at which a try after a failure looks whether storage is back.
 const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// After this time an upload from a user's folder looks whether storage is away. Its try would fail only
+/// after half a minute.
+const COPY_CHECK_DELAY: Duration = Duration::from_secs(1);
+
 /// The reason why an output was not collected.
 #[derive(Debug)]
 pub(super) enum OutputError {
@@ -174,6 +178,8 @@ pub(super) struct Delivery {
     /// Where the files in a user's folder are copied before a wait, in which the user may change them.
     pub(super) folder_for_copies: Option<PathBuf>,
     copies: Option<Copies>,
+    /// The files that have a copy, while the uploads of this try may still read them.
+    originals: Vec<File>,
     /// False if full storage ends the delivery.
     pub(super) waits_for_room: bool,
     has_waited: bool,
@@ -202,6 +208,7 @@ impl Delivery {
             claim: None,
             folder_for_copies: None,
             copies: None,
+            originals: Vec::new(),
             waits_for_room: true,
             has_waited: false,
             recovery_check_at: None,
@@ -296,8 +303,13 @@ impl Delivery {
         self.begun_count = 0;
         self.stamp = u64::MAX;
         self.uploads.clear();
+        self.originals.clear();
         self.failure = None;
         Ok(())
+    }
+
+    fn has_files_to_copy(&self) -> bool {
+        self.folder_for_copies.is_some() && self.files.iter().any(|file| file.place.is_shared)
     }
 
     /// A file without a copy is still stored, unless it changes.
@@ -309,7 +321,7 @@ impl Delivery {
             match copies.add(&file.place, file.open.as_ref(), number) {
                 Ok(copy) => {
                     file.place = copy;
-                    file.open = None;
+                    self.originals.extend(file.open.take());
                 }
                 Err(error) => tracing::debug!(%error, "an output that waits is not copied"),
             }
@@ -337,8 +349,13 @@ impl Delivery {
             self.begin_next(cancel)?;
         }
         self.await_uploads(0, cancel)?;
-        if let Some(failure) = self.failure.take() {
-            return Err(failure);
+        match self.failure.take() {
+            // An original may have changed, and the next try reads its copy.
+            Some(OutputError::Machine(why)) if !self.originals.is_empty() => {
+                return Err(OutputError::Storage(Obstacle::Away, why));
+            }
+            Some(failure) => return Err(failure),
+            None => {}
         }
         let tree = self
             .store_tree()
@@ -400,11 +417,18 @@ impl Delivery {
     fn await_uploads(&mut self, left: usize, cancel: &Cancel) -> Result<(), OutputError> {
         // Both the client and a cancellation wake a parked thread.
         let waker = thread_waker();
+        let mut copy_check_at = self.storage.clock.now() + COPY_CHECK_DELAY;
         while self.poll_uploads(left, &waker).is_pending() {
             if cancel.is_cancelled() {
                 return Err(OutputError::Cancelled);
             }
-            std::thread::park_timeout(RECOVERY_CHECK_INTERVAL.to_std());
+            std::thread::park_timeout(COPY_CHECK_DELAY.to_std());
+            if self.has_files_to_copy() && copy_check_at <= self.storage.clock.now() {
+                if !self.storage.is_back() {
+                    self.copy_shared_files(cancel);
+                }
+                copy_check_at = self.storage.clock.now() + RECOVERY_CHECK_INTERVAL;
+            }
             self.end_wait_if_back();
             if let Some(claim) = &mut self.claim {
                 claim.renew_if_due(self.storage.clock.now());

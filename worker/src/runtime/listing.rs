@@ -135,6 +135,7 @@ pub(super) struct Listing<'a> {
     /// The matches of the patterns, if old or later ones are to be left out.
     pub(super) stamps: BTreeMap<Vec<u8>, Stamp>,
     takes_stamps: bool,
+    leaves_out_old: bool,
     /// Set while the changes of a mirror are listed. Its links stay links, because they go back among their targets.
     report: Option<MirrorReport>,
     patterns: Vec<(Pattern, bool)>,
@@ -169,6 +170,7 @@ impl<'a> Listing<'a> {
             has_loss: false,
             stamps: BTreeMap::new(),
             takes_stamps: false,
+            leaves_out_old: false,
             report: None,
             user: folder.user(),
             patterns: sources.patterns.iter().map(|text| (Pattern::new(text), false)).collect(),
@@ -183,7 +185,8 @@ impl<'a> Listing<'a> {
         listing.add_all(&folder.scratch(), OUTPUTS, Some(0))?;
         if !listing.patterns.is_empty() && sources.step.as_ref().is_none_or(StepTask::runs) {
             let first_match = listing.listed.len();
-            listing.takes_stamps = sources.old.is_some() || sources.is_in_place;
+            listing.leaves_out_old = sources.old.is_some();
+            listing.takes_stamps = listing.leaves_out_old || sources.is_in_place;
             listing.add_all(sources.start.as_ref().unwrap_or(&folder.scratch()), b"", None)?;
             if let Some(old) = &sources.old {
                 listing.leave_out(old, first_match);
@@ -451,7 +454,7 @@ impl<'a> Listing<'a> {
             |end| self.patterns.iter().any(|(it, _)| it.matches(&parts[..end].join(&b'/')));
         let is_of_patterns = link.path == link.name && link.links.is_empty();
         // An unchanged target is not an output, and the next step of a flow may take only the link.
-        !self.takes_stamps
+        !self.leaves_out_old
             && self.given_names.is_none()
             && !target.starts_with(b"/")
             && (lowest >= floor || (is_of_patterns && (1..=parts.len()).any(is_matched)))

@@ -104,16 +104,16 @@ fn an_output_in_place_that_waits_keeps_its_content_while_the_user_changes_the_fi
 fn a_done_task_in_place_stores_no_file_that_was_written_after_its_end() {
     let mut lab = start(Equipment::default());
     let script = "cd $HERE; mkdir -p out; for n in $(seq 70); do seq $n 20000 >out/$n; done
-        echo own >out/z; touch ended";
+        echo own >out/z; ln -s z out/link; touch ended";
     submit_gated(&lab, "first", "--in-place --output out", script);
     lab.site.stop("storage-1", Signal::KILL);
     lab.site.await_ok("touch go; test -e ended");
-    // The worker reports this stage before it reads the files.
-    lab.site.await_ok("remuda explain first | grep 'being stored\\|outputs wait'");
-    lab.site.ok("sleep 3; echo later >out/z");
+    lab.site.await_ok("test $(find worker-1 -path '*/copies/*' | wc -l) = 70");
+    lab.site.ok("echo later | tee out/z >out/1");
     lab.site.restart("storage-1");
     lab.site
-        .prints("remuda wait first >&2; remuda cat job:first/0/out/z; cat runs", "own\nfirst\n");
+        .prints("remuda wait first >&2; remuda get job:first/0/out got >&2; cat got/z runs; wc -l <got/1; readlink got/link",
+ "own\nfirst\n20000\nz\n");
 }
 
 #[test]
