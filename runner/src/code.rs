@@ -33,6 +33,19 @@ impl Code {
         self.lines().flat_map(move |line| line.split(is_break)).filter(|word| !word.is_empty())
     }
 
+    pub(crate) fn copies_current_folder(&self) -> bool {
+        let copies = |command: &str| {
+            let command = Code::typed(command.as_bytes(), true);
+            let mut words = Vec::from_iter(command.words());
+            // The last word of these is where the copy goes.
+            if words.iter().any(|word| ["cp", "rsync"].contains(word)) {
+                words.pop();
+            }
+            command.copies_folders() && words.iter().any(|word| [".", "./", "{//}"].contains(word))
+        };
+        self.lines().flat_map(|line| line.split([';', '|', '&'])).any(copies)
+    }
+
     /// Returns true if it may copy or pack a folder as a whole.
     pub(crate) fn copies_folders(&self) -> bool {
         let copies = |line: &str| {

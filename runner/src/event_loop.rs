@@ -67,6 +67,8 @@ pub(crate) struct EventLoop<'a> {
     unfetched: Vec<Key>,
     is_cancelled: bool,
     live_due: Instant,
+    /// The time since which `-k` has waited without room for a further task.
+    full_since: Option<Instant>,
     lookout: Lookout,
     printer: Printer,
     progress: RunBar,
@@ -137,6 +139,7 @@ impl<'a> EventLoop<'a> {
             unfetched: Vec::new(),
             is_cancelled: false,
             live_due: clock.now(),
+            full_since: None,
             lookout: Lookout::new(clock.now()),
             printer,
             progress: RunBar::new(clock),
@@ -358,12 +361,14 @@ impl<'a> EventLoop<'a> {
         {
             self.lookout = Lookout::new(self.clock.now());
         }
-        for finding in self.lookout.look(self.clock.now(), &self.site.cluster, oldest.job) {
+        let oldest_job = oldest.job;
+        self.check_room(oldest_job)?;
+        for finding in self.lookout.look(self.clock.now(), &self.site.cluster, oldest_job) {
             // No other worker will come.
             if finding.code == Code::Stuck
                 && self.site.is_local()
                 && self.site.has_demands()
-                && !self.has_started(oldest.job)?
+                && !self.has_started(oldest_job)?
             {
                 return Err(Failure::usage("this machine lacks what a task needs").hint(
                     "ask for less with --mem and --resource, or name a cluster with --cluster",

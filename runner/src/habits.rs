@@ -61,7 +61,9 @@ pub(crate) fn refuse_look_alike(
 
 /// Returns true for `%end`, `#start` and `/old/new` of `parallel --plus`, but not for the tags of templates.
 fn changes_item(inner: &str) -> bool {
-    let is_cut = inner.starts_with(['%', '#']) && !inner.ends_with(['%', '#']);
+    // Formats such as `%s` and `%Y-%m` are text.
+    let cut = inner.trim_start_matches(['%', '#']);
+    let is_cut = cut.len() < inner.len() && cut.len() > 1 && !cut.contains(['%', '#']);
     let is_replacement = inner.starts_with('/') && inner.trim_matches(['/', '.']).contains('/');
     (is_cut || is_replacement) && !inner.contains([' ', ','])
 }
@@ -105,6 +107,12 @@ pub(crate) fn refuse_parameter_as_variable(
     Ok(())
 }
 
+/// Returns true for a range such as `>=1.0`.
+fn is_comparison(word: &str) -> bool {
+    word.trim_start_matches('>')
+        .starts_with(|letter: char| letter == '=' || letter.is_ascii_digit())
+}
+
 pub(crate) fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {
     let words = Vec::from_iter(typed.iter().map(|word| String::from_utf8_lossy(word).into_owned()));
     // Before the item, or behind a flag, a word such as `>chr1` is a pattern or a value.
@@ -126,7 +134,9 @@ pub(crate) fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {
             let begins_as_syntax =
                 ["2>/", ">/dev/", "&>/", "| "].iter().any(|start| word.starts_with(start))
                     || word.starts_with('>') && word.contains('{')
-                    || word.starts_with(['>', '|']) && follows_operands(position);
+                    || word.starts_with(['>', '|'])
+                        && !is_comparison(word)
+                        && follows_operands(position);
             OPERATORS.contains(&word)
                 || is_last && begins_as_syntax
                 || position == 0 && is_open_text
@@ -139,7 +149,7 @@ pub(crate) fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {
         let is_command_text = position == 0 && !std::path::Path::new(word).exists();
         let needs_no_quotes = is_syntax(position)
             || is_command_text
-            || is_open_text && words[0].len() > 1
+            || is_open_text
             || word == "["
             || word == "]"
             || shell::is_plain(word.replace(['{', '}', '#'], "x").as_bytes());

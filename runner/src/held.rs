@@ -82,7 +82,12 @@ impl Copies {
     /// Returns false, and leaves nothing, unless all is written and the disk keeps `spare_bytes`.
     pub(crate) fn write(&self, client: &Client, streams: &[Output], spare_bytes: u64) -> bool {
         let opened = streams.iter().map(|stream| TaskStream::open(client, stream));
-        let Ok(opened) = opened.collect::<Result<Vec<_>, _>>() else { return false };
+        let Ok(mut opened) = opened.collect::<Result<Vec<_>, _>>() else { return false };
+        // A stream that is a file already needs no more room.
+        opened.retain(|stream| !stream.link_at(&self.path_of(stream.stored.kind)));
+        if opened.is_empty() {
+            return true;
+        }
         let needed_bytes = opened.iter().map(|stream| stream.length).sum::<u64>() + spare_bytes;
         let free_bytes = RealFiles.free_bytes(&self.0.with_file_name(""));
         let has_room = free_bytes.is_ok_and(|free_bytes| free_bytes >= needed_bytes);

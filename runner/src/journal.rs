@@ -145,14 +145,20 @@ impl Journals {
     }
 
     /// Returns once no other run of this command goes on. Others that wait for the same stay behind the
-    /// returned lock. `before_wait` is called if that takes time.
-    pub(crate) fn await_turn(&self, before_wait: impl FnOnce()) -> Result<File, Failure> {
+    /// returned lock. `is_ignored` gets the process ID of a run, and `before_wait` is called if that takes time.
+    pub(crate) fn await_turn(
+        &self,
+        is_ignored: impl Fn(&str) -> bool,
+        before_wait: impl FnOnce(),
+    ) -> Result<File, Failure> {
         let wait = || -> io::Result<File> {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
             // A folder takes a lock too, and a file there would need a meaning.
             let turn = File::open(&self.0)?;
-            let living =
-                || entries_of(&self.0).into_iter().find(|it| is_journal(it) && is_alive(it));
+            let is_awaited = |path: &PathBuf| {
+                is_journal(path) && is_alive(path) && !process_of(path).is_some_and(&is_ignored)
+            };
+            let living = || entries_of(&self.0).into_iter().find(is_awaited);
             if turn.try_lock().is_err() || living().is_some() {
                 before_wait();
             }
@@ -449,6 +455,10 @@ fn folder_of_all() -> PathBuf {
 
 fn is_alive(journal: &Path) -> bool {
     File::open(journal).is_ok_and(|file| file.try_lock_shared().is_err())
+}
+
+fn process_of(journal: &Path) -> Option<&str> {
+    journal.file_name()?.to_str()?.rsplit('-').next()
 }
 
 fn is_journal(path: &Path) -> bool {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::os::unix::fs::FileTypeExt;
 use std::time::Duration;
 
 use client::find::ClusterLookup;
@@ -30,7 +31,17 @@ pub(crate) fn await_living_runs(journals: &Journals, flags: &Run) -> Result<Opti
         return Ok(None);
     }
     let note = || output::note(Code::Continues, "waiting for another run of this command to end");
-    journals.await_turn(note).map(Some)
+    journals.await_turn(may_share_pipeline, note).map(Some)
+}
+
+/// Returns true if one of the two runs may give the other its items. They would then wait for each other.
+fn may_share_pipeline(other_process: &str) -> bool {
+    let is_pipe = |process: &str, descriptor: u8| {
+        let found = std::fs::metadata(format!("/proc/{process}/fd/{descriptor}"));
+        found.is_ok_and(|found| found.file_type().is_fifo())
+    };
+    let may_feed = |writer, reader| is_pipe(writer, 1) && is_pipe(reader, 0);
+    may_feed("self", other_process) || may_feed(other_process, "self")
 }
 
 /// It must come before the run's own journal, so that Ctrl-C leaves all to `--resume`.

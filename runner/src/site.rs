@@ -473,7 +473,7 @@ fn selection_of(flags: &Run, code: &CommandCode, folder: &Path) -> Result<Select
     selection.included = included(flags, folder).collect();
     selection.add_included()?;
     let typed = code.line();
-    if typed.copies_folders() && typed.words().any(|word| [".", "./", "{//}"].contains(&word)) {
+    if typed.copies_current_folder() {
         selection.note_all_unnamed();
     // A pattern or a script may compute the name of the folder that is copied.
     } else if typed.copies_folders() && typed.text.contains('*')

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use client::{Client, output_length, private_folder};
 use proto::segment::Output;
@@ -27,6 +27,12 @@ impl<'a> TaskStream<'a> {
         let file = File::open(&path).context(reading)?;
         let length = file.metadata().context(reading)?.len();
         Ok(TaskStream { client, stored, file: Some(file), length })
+    }
+
+    /// Returns true if the stream is a file, and has got this second name.
+    pub(crate) fn link_at(&self, path: &Path) -> bool {
+        private_folder::file_of_stream(self.stored)
+            .is_some_and(|file| fs::hard_link(file, path).is_ok())
     }
 
     /// Returns some bytes from this offset on.

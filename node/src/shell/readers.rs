@@ -35,6 +35,10 @@ impl Place {
 
 /// Returns the program that reads a word as code, which may have the form `--option=code`.
 pub fn reader_of(word: &[u8], before: &[Vec<u8>]) -> Option<Reader> {
+    // Git gives such an alias to a shell.
+    if word.starts_with(b"alias.") && word.windows(2).any(|pair| pair == b"=!") {
+        return Some(Reader::Other("git".to_owned()));
+    }
     match word.iter().position(|byte| *byte == b'=').filter(|_| word.starts_with(b"--")) {
         Some(end) => reader_after(&[before, &[word[..end].to_vec()]].concat()),
         None => reader_after(before),
@@ -86,8 +90,6 @@ pub fn reader_after(words: &[impl AsRef<[u8]>]) -> Option<Reader> {
             "make" => has_option("--eval") || follows(&['E']),
             "rsync" => has_option("--rsh") || has_option("--rsync-path") || has_option("-e"),
             "tar" => ["-I", "--use-compress-program", "--to-command"].into_iter().any(has_option),
-            // An alias or a pager among its settings is a command.
-            "git" => rest.len() == 1 && has_option("-c"),
             "env" => follows(&['S']) && rest.iter().all(|word| is_short(word)),
             "perl" | "ruby" | "node" | "Rscript" | "R" | "julia" | "lua" | "mysql" | "gnuplot" => {
                 follows(&['e', 'E'])

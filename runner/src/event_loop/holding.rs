@@ -1,5 +1,9 @@
 //! Carries the order of `-k` through the end of a run: saves the streams that wait, and prints those of earlier runs.
 
+use client::private_folder;
+use node::files::{Files, RealFiles};
+use proto::ids::JobId;
+use proto::limits::STREAM_BYTES;
 use proto::time::Duration;
 use terminal::connect::OrFail;
 use terminal::failure::Failure;
@@ -16,6 +20,12 @@ const UNSAVED: Duration = Duration::from_secs(1);
 /// The room that copies leave on the disk: for the private servers, and once those are no longer needed.
 const SPARE_BYTES: u64 = 1 << 30;
 pub(super) const LAST_SPARE_BYTES: u64 = 16 << 20;
+
+/// A worker whose disk was full takes tasks again when it has this much room.
+const WORKER_BYTES: u64 = 4 * STREAM_BYTES;
+
+/// A disk may be full for a moment only.
+const FULL_TIME: Duration = Duration::from_secs(20);
 
 impl EventLoop<'_> {
     /// Lets the tasks run again whose streams the cluster no longer has.
@@ -44,6 +54,27 @@ impl EventLoop<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Fails if the streams that wait leave no room for the task whose turn it is.
+    pub(super) fn check_room(&mut self, job: JobId) -> Result<(), Failure> {
+        if !self.flags.keep_order || !self.site.is_local() {
+            return Ok(());
+        }
+        let folder = private_folder::of_runs();
+        let is_full = RealFiles.free_bytes(&folder).is_ok_and(|bytes| bytes < WORKER_BYTES);
+        let now = self.clock.now();
+        self.full_since = is_full.then(|| self.full_since.unwrap_or(now));
+        if self.full_since.take_if(|since| *since + FULL_TIME <= now).is_none()
+            || self.site.cluster.job_with_id(job.to_uuid()).status()?.running > 0
+        {
+            return Ok(());
+        }
+        let text = format!("{} has no room for the output that -k holds back", folder.display());
+        Err(Failure::failed(text).hint(format!(
+            "make room and add --resume, or leave out -k; {} chooses another folder",
+            private_folder::VARIABLE
+        )))
     }
 
     /// Takes the tasks out that only have to be printed. Each follows the task before it.

@@ -150,7 +150,9 @@ fn habits_that_would_do_something_else_are_refused() {
     for command in commands {
         assert!(template(command, false).is_err(), "{command:?}");
     }
-    let plain: [&[&str]; 4] = [
+    let plain: [&[&str]; 6] = [
+        &["printf", "{%s}\\n", "{%Y-%m}"],
+        &["npm", "view", "{}", ">=1.0"],
         &["grep", ">chr1", "{}"],
         &["grep", "{}", "-e", ">chr1"],
         &["echo", "{%raw%}", "{# a #}", "{}"],

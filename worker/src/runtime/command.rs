@@ -267,7 +267,7 @@ impl CommandRuntime {
     /// in a new folder.
     fn execute_after(&mut self, mut tries: Tries, task: &Task<'_>, cancel: &Cancel) -> Ending {
         if let Some(attachment) = &self.context.attachment {
-            attachment.streams.await_reader(self.clock, cancel);
+            attachment.streams.await_turn(self.clock, &self.context.running, cancel);
         }
         let mut folder = match self.folder(task) {
             Ok(folder) => folder,

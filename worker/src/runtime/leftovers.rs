@@ -81,8 +81,14 @@ impl Leftovers {
         patterns.retain(|pattern| !outputs.iter().any(|name| pattern.selects(name)));
         let mut wanted = Vec::new();
         if !patterns.is_empty() {
-            let is_selected =
-                |path: &Path| patterns.iter().any(|it| it.selects(path.as_os_str().as_bytes()));
+            let takes_all = patterns.iter().any(|pattern| pattern.text() == "*");
+            let is_selected = |path: &Path| {
+                // A hidden folder beside the results is most often a program's cache.
+                takes_all
+                    && path.parent() == Some(Path::new(""))
+                    && self.searched.join(path).is_file()
+                    || patterns.iter().any(|it| it.selects(path.as_os_str().as_bytes()))
+            };
             self.search(&is_selected, |path, found| {
                 if is_selected(&path) && self.is_of_task(&path, found) {
                     wanted.push(path);

@@ -15,7 +15,9 @@ use proto::status::OutputKind;
 use proto::time::{Duration, Instant};
 
 use super::cancel::Cancel;
+use crate::disk_space;
 use crate::logic::AttemptId;
+use crate::running::Running;
 
 /// So many bytes of large streams are stored, so that `remuda logs` shows those of an everyday run.
 const STORED_BYTES: u64 = 32 << 20;
@@ -77,16 +79,16 @@ impl PassedStreams {
         Some(private_folder::stream_in_place_of(&name, kind))
     }
 
-    /// Waits while the run's reader is behind.
-    pub(super) fn await_reader(&self, clock: Clock, cancel: &Cancel) {
-        while !cancel.is_cancelled() && self.0.lock().is_reader_behind(clock.now()) {
+    /// Waits while the run's reader is behind, or while the room that is left is for the running tasks.
+    pub(super) fn await_turn(&self, clock: Clock, running: &Running, cancel: &Cancel) {
+        while !cancel.is_cancelled() && self.0.lock().holds_back(clock.now(), running) {
             cancel.wait(clock, clock.now() + CHECK_INTERVAL);
         }
     }
 }
 
 impl State {
-    fn is_reader_behind(&mut self, now: Instant) -> bool {
+    fn holds_back(&mut self, now: Instant, running: &Running) -> bool {
         for position in (0..self.waiting.len().min(FIRST_FILES)).rev() {
             if !self.waiting[position].path.exists() {
                 self.waiting_bytes -= self.waiting.remove(position).map_or(0, |it| it.length);
@@ -94,8 +96,13 @@ impl State {
         }
         let Some(oldest) = self.waiting.front_mut() else { return false };
         let is_news = now < *oldest.seen_at.get_or_insert(now) + NEWS_TIME;
-        // With `-k`, a run that prints nothing may wait for this very task.
-        self.waiting_bytes > WAITING_BYTES && (is_news || is_run_printing())
+        let lacks_room = || {
+            let free_bytes = disk_space::free_bytes(&private_folder::of_streams());
+            free_bytes.is_some_and(|free_bytes| free_bytes < 2 * self.waiting_bytes)
+        };
+        // With `-k`, a run that prints nothing waits for some task, which may be this very one.
+        self.waiting_bytes > WAITING_BYTES
+            && (is_news || is_run_printing() || lacks_room() && !running.list().is_empty())
     }
 }
 

@@ -187,8 +187,10 @@ fn a_value_that_another_shell_reads_as_code_is_named() {
     prints(
         r#"for it in 'bash <<<"echo {}"' '. <(echo "echo {}")' 'echo "echo {}" | timeout 5 bash -e' 'cat <<<{}' 'echo {} | grep bash' '. <(:); echo {}'; do
             run --dry-run "$it" ::: 'x;y' 2>&1 | grep -c 'part of its code' || :
-        done | xargs"#,
-        "1 1 1 0 0 0\n",
+        done | xargs
+        notes() { run --dry-run "$@" ::: 'x;y' 2>&1 | grep -c 'part of its code' || :; }
+        { notes split '--filter=echo {}'; notes git -c 'alias.a=!echo {}' a; notes git -c user.name={}; } | xargs"#,
+        "1 1 1 0 0 0\n1 1 0\n",
     );
 }
 
@@ -246,10 +248,12 @@ fn a_run_prints_more_than_its_state_folder_holds_also_to_a_slow_reader() {
         "",
         r#"export REMUDA_RUN_FOLDER=$TOP/disk
         run -j2 'yes {} | head -c 5M' ::: {1..80} | { sleep 3; wc -c; }
+        slow='test {} != 1 || test -e once || { touch once; sleep 4; exit 1; }; yes {} | head -c 5M'
+        run -k -j2 --retries 1 "$slow" ::: {1..70} | wc -c
         big='yes {} | head -c 40M'; run -k --tag "$big | tr -d '\n'; echo" ::: a b | cut -c-4
         run "$big >&2; echo last >&2; false" ::: a 2>&1 | tail -n 1 | grep -o 'code 1: last'
         while ls -d $TOP/disk/machines/*/cluster >&2; do sleep 0.2; done"#,
-        "419430400\na\taa\nb\tbb\ncode 1: last\n",
+        "419430400\n367001600\na\taa\nb\tbb\ncode 1: last\n",
     );
 }
 
@@ -259,7 +263,8 @@ fn a_resume_waits_for_a_run_that_goes_on() {
         r#"work='echo x >>{}; until test -e go; do sleep 0.05; done'
         remuda run "$work" ::: a b & await test -e a
         for it in 1 2; do remuda run --resume "$work" ::: a b c 2>../said$it & await grep -q waiting ../said$it; done
-        touch go; wait; cat a b c | wc -l"#,
-        "3\n",
+        touch go; wait; cat a b c | wc -l
+        { sleep 1; run --resume dirname ::: a/b/c; } | run --resume dirname"#,
+        "3\na\n",
     );
 }

@@ -212,10 +212,10 @@ fn a_note_names_the_hidden_files_that_a_scripts_copy_would_lack_but_no_link_on_t
         r#"mkdir -p d/s1 ../far; touch .env d/s1/{a,.zarray} ../far/{a,b}; echo 'cp -r d/$1 $1.copy' >copy; echo 'ls d/$1' >list
         notes() { run "$@" 2>&1 | grep 'not sent' || echo none; }
         notes sh copy ::: s1; notes sh list ::: s1; ln -s ../far link; notes cat ::: link/a
-        rm link; notes 'tar c d*/ >{}' ::: a.tar; notes tar xf {} -C . ::: a.tar
+        rm link; notes 'tar c d*/ >{}' ::: a.tar; notes 'tar xf {} -C . && cp -r d/s1 .' ::: a.tar | grep -c env || :
         notes 'tar c . | wc -c; : {}' ::: a | grep -o '\.env'"#,
         "note: not sent: \"./d/s1/.zarray\" (needs --include)\nnone\nnone\n\
-         note: not sent: \"./d/s1/.zarray\" (needs --include)\nnone\n.env\n",
+         note: not sent: \"./d/s1/.zarray\" (needs --include)\n0\n.env\n",
     );
 }
 

@@ -50,9 +50,9 @@ fn get_keeps_the_files_that_it_names() {
 #[test]
 fn get_keeps_the_hidden_files_of_its_folders_and_those_that_it_names() {
     cluster("auto").prints(
-        r#"remuda submit --get 'all/{task}/' -- sh -c 'mkdir r .cache; touch r/x r/.zarray .cache/a' >&2
+        r#"remuda submit --get 'all/{task}/' -- sh -c 'mkdir r .cache; touch r/x r/.zarray .zgroup .cache/a' >&2
         remuda submit --get 'one/.{task}.txt' -- touch .0.txt >&2; find all one -type f | LC_ALL=C sort"#,
-        "all/0/r/.zarray\nall/0/r/x\none/.0.txt\n",
+        "all/0/.zgroup\nall/0/r/.zarray\nall/0/r/x\none/.0.txt\n",
     );
 }
 

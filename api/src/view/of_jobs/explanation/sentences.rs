@@ -32,7 +32,7 @@ impl Sentences<'_> {
         match it.reason {
             Reason::Finished => self.finished(it),
             Reason::Cancelled if self.explained.job.state == JobState::Failed => {
-                "not started: the job had failed because more tasks failed than --max-fails allows"
+                "no outcome: the job had failed because more tasks failed than --max-fails allows"
                     .into()
             }
             Reason::Cancelled => "no outcome: the job was cancelled".into(),
