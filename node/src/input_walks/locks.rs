@@ -86,16 +86,22 @@ impl Locks {
             return true;
         }
         let first_part = path.trim_start_matches("./").split('/').next().unwrap_or(path);
-        let is_plain = match first_part.strip_prefix('$') {
-            Some(name) => {
-                name.starts_with(|letter: char| letter.is_ascii_alphabetic())
-                    && name.bytes().all(crate::shell::is_of_name)
-                    // After a `cd` to the inputs, its value may be a relative path.
-                    && (path.contains('/') || locate(".").is_empty())
-            }
-            None => !path.is_empty() && !path.contains("input:"),
-        };
-        is_plain && locate(path).is_empty() && !self.computed.contains(first_part)
+        if !first_part.starts_with('$') {
+            let is_written_out = !path.is_empty() && !path.contains("input:");
+            return is_written_out
+                && locate(path).is_empty()
+                && !self.computed.contains(first_part);
+        }
+        // As in `$RESULT.lock`, an ending may follow the name.
+        let variable = first_part.split(['.', '-']).next().unwrap_or(first_part);
+        let is_name = variable[1..].starts_with(|letter: char| letter.is_ascii_alphabetic())
+            && variable[1..].bytes().all(crate::shell::is_of_name);
+        // After a `cd` to the inputs, its value may be a relative path.
+        let may_be_relative = !path.contains('/') && !locate(".").is_empty();
+        is_name
+            && !may_be_relative
+            && locate(variable).is_empty()
+            && !self.computed.contains(variable)
     }
 
     fn note_computed(&mut self, words: &[&str], locate: Locate<'_>) {

@@ -292,6 +292,8 @@ fn a_lock_is_seen_behind_descriptors_real_paths_and_placeholders() {
         ("out=$HOME/results; flock $out/lock work $REMUDA_INPUTS/a", false),
         ("( flock 9; work $REMUDA_INPUTS/a ) 9>results.lock", false),
         ("yarn --frozen-lockfile $REMUDA_INPUTS/a", false),
+        ("flock $RESULT.lock work $REMUDA_INPUTS/a", false),
+        ("F=$REMUDA_INPUTS/a/f; flock $F.lock work", true),
         ("flock {input:a}/f work", true),
         ("python3 -c 'fcntl.flock(file, fcntl.LOCK_EX)'", true),
         ("exec 9>/tmp/lock; flock 9; sort <$REMUDA_INPUTS/a/f", false),
