@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::text::after;
+use super::text::{after, is_printed};
 
 /// The names with which shells and other languages take a lock.
 const MARKS: [&str; 3] = ["flock", "lockf", "LOCK_EX"];
@@ -41,9 +41,10 @@ impl Locks {
             self.opened.get_or_insert_default().extend(paths);
         }
         let gets_paths = words.iter().any(|word| *word == "xargs" || word.starts_with("-exec"));
-        for (position, word) in words.iter().enumerate() {
-            let mut names = word.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-            if !names.any(|name| MARKS.contains(&name)) {
+        for (position, word) in words.iter().enumerate().filter(|(_, word)| has_mark(word)) {
+            // That is mostly a message. It may be code for a shell if it names an input.
+            if is_printed(&words[..1]) {
+                self.named.extend(words[position + 1..].iter().flat_map(|word| locate(word)));
                 continue;
             }
             if gets_paths || !["flock", "/bin/flock", "/usr/bin/flock"].contains(word) {
@@ -117,6 +118,13 @@ impl Locks {
             self.computed.extend(names.map(str::to_owned));
         }
     }
+}
+
+/// Returns true if a word may be a program or a call that locks. In `flock.csv`, `my-flock` and `flock/a`, the
+/// mark is part of a file's name.
+fn has_mark(word: &str) -> bool {
+    let pieces = word.split(|letter: char| !letter.is_alphanumeric() && !"_./-".contains(letter));
+    pieces.filter_map(|piece| piece.rsplit(['.', '/']).next()).any(|name| MARKS.contains(&name))
 }
 
 /// Returns the files of the redirections that name a descriptor beyond the standard ones.

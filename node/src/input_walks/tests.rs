@@ -299,6 +299,12 @@ fn a_lock_is_seen_behind_descriptors_real_paths_and_placeholders() {
         ("exec 9>/tmp/lock; flock 9; sort <$REMUDA_INPUTS/a/f", false),
         ("exec 3<$REMUDA_INPUTS/a/f; flock $TMPDIR/lock work", false),
         ("flock {input:b}/f work {input:a}", false),
+        ("echo counting the flock; work $REMUDA_INPUTS/a", false),
+        ("echo \"flock $REMUDA_INPUTS/a/f work\" | sh", true),
+        ("work $REMUDA_INPUTS/a flock.csv big-flock flock/sizes", false),
+        ("echo $(flock $REMUDA_INPUTS/a/f work)", true),
+        ("python3 -c 'if not flock(file, 2): work()'", true),
+        ("$HOME/bin/flock $REMUDA_INPUTS/a/f work", true),
     ] {
         assert_eq!(Walks::of(text).locks("a"), wanted, "{text}");
     }

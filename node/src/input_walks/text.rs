@@ -143,11 +143,14 @@ fn is_among(list: &str, word: &str) -> bool {
 pub(super) fn after<'a>(words: &'a [&'a str], program: &str) -> Option<&'a [&'a str]> {
     let position = words.iter().position(|word| word.rsplit('/').next() == Some(program))?;
     let (before, rest) = words.split_at(position);
-    let is_in_message = before.iter().any(|word| ["die", "echo", "log", "printf"].contains(word))
-        || before
-            .last()
-            .is_some_and(|word| BEFORE_VERB.split(' ').any(|it| word.eq_ignore_ascii_case(it)));
+    let is_verb = |word: &&str| BEFORE_VERB.split(' ').any(|it| word.eq_ignore_ascii_case(it));
+    let is_in_message = is_printed(before) || before.last().is_some_and(is_verb);
     (!is_in_message).then(|| &rest[1..])
+}
+
+/// Returns true if the word after these goes to a program that only prints it.
+pub(super) fn is_printed(before: &[&str]) -> bool {
+    before.iter().any(|word| ["die", "echo", "log", "printf"].contains(word))
 }
 
 pub(super) fn has_flag(words: &[&str], letter: char) -> bool {
