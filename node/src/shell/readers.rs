@@ -33,15 +33,17 @@ impl Place {
     }
 }
 
-/// Returns the program that reads a word as code, which may have the form `--option=code`.
+/// Returns the program that reads a word as code. The code may be the value in `--option=code`, or in an
+/// `alias.NAME=!code` that git gives to a shell.
 pub fn reader_of(word: &[u8], before: &[Vec<u8>]) -> Option<Reader> {
-    // Git gives such an alias to a shell.
-    if word.starts_with(b"alias.") && word.windows(2).any(|pair| pair == b"=!") {
-        return Some(Reader::Other("git".to_owned()));
-    }
-    match word.iter().position(|byte| *byte == b'=').filter(|_| word.starts_with(b"--")) {
-        Some(end) => reader_after(&[before, &[word[..end].to_vec()]].concat()),
-        None => reader_after(before),
+    match word.iter().position(|byte| *byte == b'=').map(|end| word.split_at(end)) {
+        Some((option, _)) if option.starts_with(b"--") => {
+            reader_after(&[before, &[option.to_vec()]].concat())
+        }
+        Some((key, value)) if key.starts_with(b"alias.") && value.starts_with(b"=!") => {
+            Some(Reader::Other("git".to_owned()))
+        }
+        _ => reader_after(before),
     }
 }
 
