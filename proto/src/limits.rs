@@ -88,6 +88,12 @@ pub const LINK_TARGET_BYTES: usize = 4095;
 /// The number of bytes kept of a stream that is cut: half from the start and half from the end.
 pub const STREAM_BYTES: u64 = 16 << 20;
 
+/// The free space that a worker needs to start a task: room for two streams that are cut.
+pub const TASK_START_BYTES: u64 = 2 * STREAM_BYTES;
+
+/// The free space at which a worker whose disk was full takes tasks again. With less, the first one would fill it.
+pub const TASK_RESTART_BYTES: u64 = 2 * TASK_START_BYTES;
+
 /// The largest task output that is packed into a segment. A larger one is stored as a separate
 /// file.
 pub const PACKED_OUTPUT_BYTES: usize = 64 << 10;

@@ -58,7 +58,7 @@ impl CommandCode {
 
     /// Returns the command's words as one text.
     pub(crate) fn line(&self) -> Code {
-        Code::typed(&self.words.join(&b' '), true)
+        line_of(&self.words)
     }
 
     pub(crate) fn called(&self) -> &[Code] {
@@ -77,6 +77,10 @@ impl CommandCode {
     }
 }
 
+fn line_of(words: &[Vec<u8>]) -> Code {
+    Code::typed(&words.join(&b' '), true)
+}
+
 /// Returns the functions, scripts, modules and settings that a command names, and those that these name in turn.
 /// A script that a shell sources comes before the others.
 fn called_by(typed: &[Vec<u8>]) -> Vec<Code> {
@@ -84,7 +88,7 @@ fn called_by(typed: &[Vec<u8>]) -> Vec<Code> {
     let functions = Vec::from_iter(functions.map(OsString::into_encoded_bytes));
     let mut all = Vec::from_iter(functions.iter().map(|text| Code::typed(text, true)));
     let words = [typed, &functions].concat();
-    let command = Code::typed(&words.join(&b' '), true);
+    let command = line_of(&words);
     let mut unread =
         Vec::from_iter(named_in(&words).into_iter().map(|named| command.call_of(named.path)));
     unread.extend(command.calls());

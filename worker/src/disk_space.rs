@@ -9,22 +9,18 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use mount::CacheAccess;
-use proto::limits::STREAM_BYTES;
+use proto::limits::{STREAM_BYTES, TASK_RESTART_BYTES, TASK_START_BYTES};
 use proto::status::Cause;
 use proto::time::Duration;
 
 use crate::logic::verdict::Disk;
 
-/// The minimum free space to start a task: room for two streams that are cut.
-const FEW_BYTES: u64 = 2 * STREAM_BYTES;
-
 /// The minimum number of free inodes to start a task (estimated: a task that does nothing uses
 /// eight).
 const FEW_FILES: u64 = 1_000;
 
-/// The factor on the minimums for accepting tasks again, so that the first new task does not make
-/// the disk too full again.
-const ENOUGH: u64 = 2;
+/// The same after the disk was full.
+const ENOUGH_FILES: u64 = 2 * FEW_FILES;
 
 /// Below this free space the disk counts as full: a task's writes have failed or soon will.
 const NOTHING_BYTES: u64 = 1 << 20;
@@ -54,6 +50,14 @@ impl FreeSpace {
         Some(FreeSpace { bytes: disk.f_bavail.saturating_mul(disk.f_frsize), files })
     }
 
+    fn is_short(self, was_short: bool) -> bool {
+        if was_short {
+            self.is_below(TASK_RESTART_BYTES, ENOUGH_FILES)
+        } else {
+            self.is_below(TASK_START_BYTES, FEW_FILES)
+        }
+    }
+
     fn is_below(self, bytes: u64, files: u64) -> bool {
         self.bytes < bytes || self.files < files
     }
@@ -62,9 +66,7 @@ impl FreeSpace {
 /// Returns true if the disk of `folder` is too full to start tasks. `was_short` is the previous
 /// result. Returns false if the free space is unknown.
 pub(crate) fn is_short(folder: &Path, was_short: bool) -> bool {
-    let times = if was_short { ENOUGH } else { 1 };
-    let few = |left: FreeSpace| left.is_below(FEW_BYTES * times, FEW_FILES * times);
-    FreeSpace::on_disk_of(folder).is_some_and(few)
+    FreeSpace::on_disk_of(folder).is_some_and(|left| left.is_short(was_short))
 }
 
 /// Returns true if the disk of `folder` has almost no free space.
@@ -78,7 +80,7 @@ pub(crate) fn free_bytes(folder: &Path) -> Option<u64> {
 
 /// Returns true if a cache of this size leaves tasks too little of its disk.
 pub(crate) fn is_crowded_by(cached_bytes: u64, folder: &Path) -> bool {
-    let wanted = (cached_bytes / 8).max(ENOUGH * FEW_BYTES);
+    let wanted = (cached_bytes / 8).max(TASK_RESTART_BYTES);
     cached_bytes > 0 && FreeSpace::on_disk_of(folder).is_some_and(|left| left.bytes < wanted)
 }
 
@@ -152,7 +154,7 @@ impl DiskUse<'_> {
         let lacks_bytes =
             FreeSpace::on_disk_of(self.all).is_some_and(|left| left.bytes < NOTHING_BYTES);
         let own_bytes = || Usage::of(self.own).bytes;
-        lacks_bytes && !self.writes_elsewhere && own_bytes() < FEW_BYTES / 2
+        lacks_bytes && !self.writes_elsewhere && own_bytes() < TASK_START_BYTES / 2
     }
 }
 
@@ -241,10 +243,12 @@ mod tests {
     #[test]
     fn a_disk_stays_short_until_it_has_twice_the_minimum() {
         let left = |bytes, files| FreeSpace { bytes, files };
-        let few = |left: FreeSpace, times| left.is_below(FEW_BYTES * times, FEW_FILES * times);
-        assert!(few(left(FEW_BYTES - 1, u64::MAX), 1));
-        assert!(!few(left(FEW_BYTES, u64::MAX), 1) && few(left(FEW_BYTES, u64::MAX), 2));
-        assert!(few(left(u64::MAX, FEW_FILES - 1), 1) && !few(left(u64::MAX, 2 * FEW_FILES), 2));
+        let few = FreeSpace::is_short;
+        assert!(few(left(TASK_START_BYTES - 1, u64::MAX), false));
+        let least = left(TASK_START_BYTES, u64::MAX);
+        assert!(!few(least, false) && few(least, true));
+        assert!(few(left(u64::MAX, FEW_FILES - 1), false));
+        assert!(!few(left(u64::MAX, 2 * FEW_FILES), true));
         assert!(!is_full(Path::new("/absent")) && !is_short(Path::new("/absent"), true));
     }
 }

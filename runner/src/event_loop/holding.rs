@@ -3,7 +3,7 @@
 use client::private_folder;
 use node::files::{Files, RealFiles};
 use proto::ids::JobId;
-use proto::limits::STREAM_BYTES;
+use proto::limits::TASK_RESTART_BYTES;
 use proto::time::Duration;
 use terminal::connect::OrFail;
 use terminal::failure::Failure;
@@ -20,9 +20,6 @@ const UNSAVED: Duration = Duration::from_secs(1);
 /// The room that copies leave on the disk: for the private servers, and once those are no longer needed.
 const SPARE_BYTES: u64 = 1 << 30;
 pub(super) const LAST_SPARE_BYTES: u64 = 16 << 20;
-
-/// A worker whose disk was full takes tasks again when it has this much room.
-const WORKER_BYTES: u64 = 4 * STREAM_BYTES;
 
 /// A disk may be full for a moment only.
 const FULL_TIME: Duration = Duration::from_secs(20);
@@ -62,7 +59,7 @@ impl EventLoop<'_> {
             return Ok(());
         }
         let folder = private_folder::of_runs();
-        let is_full = RealFiles.free_bytes(&folder).is_ok_and(|bytes| bytes < WORKER_BYTES);
+        let is_full = RealFiles.free_bytes(&folder).is_ok_and(|bytes| bytes < TASK_RESTART_BYTES);
         let now = self.clock.now();
         self.full_since = is_full.then(|| self.full_since.unwrap_or(now));
         if self.full_since.take_if(|since| *since + FULL_TIME <= now).is_none()
