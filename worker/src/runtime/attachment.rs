@@ -26,7 +26,7 @@ impl Attachment {
         Attachment {
             variables: std::env::vars_os().collect(),
             begun: Mutex::default(),
-            streams: PassedStreams::default(),
+            streams: PassedStreams::of_parent(),
         }
     }
 

@@ -33,8 +33,13 @@ const NEWS_TIME: Duration = Duration::from_secs(1);
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-#[derive(Debug, Default)]
-pub(super) struct PassedStreams(Mutex<State>);
+#[derive(Debug)]
+pub(super) struct PassedStreams {
+    folder: PathBuf,
+    /// The file that the run locks while it prints.
+    printing_lock: PathBuf,
+    state: Mutex<State>,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -53,6 +58,15 @@ struct Passed {
 }
 
 impl PassedStreams {
+    /// The run is the parent of this process.
+    pub(super) fn of_parent() -> PassedStreams {
+        PassedStreams {
+            folder: private_folder::of_streams(),
+            printing_lock: private_folder::printing_lock(std::os::unix::process::parent_id()),
+            state: Mutex::default(),
+        }
+    }
+
     /// Moves a stream's file, and returns what stands for it. Returns `None` if it is to be stored.
     pub(super) fn pass(
         &self,
@@ -60,20 +74,25 @@ impl PassedStreams {
         kind: OutputKind,
         attempt: AttemptId,
     ) -> Option<Output> {
+        let name = format!("{}-{}.{}", attempt.job, attempt.task, stream.file_name()?.display());
+        let path = self.folder.join(&name);
+        let mut state = self.state.lock();
+        // Nobody prints the stream of an earlier attempt.
+        if let Some(position) =
+            state.waiting.iter().position(|passed| passed.path.as_os_str() == path.as_os_str())
+        {
+            _ = fs::remove_file(&path);
+            state.forget(position);
+        }
         let length = stream.symlink_metadata().ok().filter(|found| found.is_file())?.len();
         if length <= PACKED_OUTPUT_BYTES as u64 {
             return None;
         }
-        let mut state = self.0.lock();
         if state.stored_bytes + length <= STORED_BYTES {
             state.stored_bytes += length;
             return None;
         }
-        // A later attempt replaces the file of an earlier one, which nobody prints.
-        let name = format!("{}-{}.{}", attempt.job, attempt.task, stream.file_name()?.display());
-        let folder = private_folder::of_streams();
-        let path = folder.join(&name);
-        fs::create_dir_all(&folder).and_then(|()| fs::rename(stream, &path)).ok()?;
+        fs::create_dir_all(&self.folder).and_then(|()| fs::rename(stream, &path)).ok()?;
         state.waiting.push_back(Passed { path, length, seen_at: None });
         state.waiting_bytes += length;
         Some(private_folder::stream_in_place_of(&name, kind))
@@ -81,32 +100,40 @@ impl PassedStreams {
 
     /// Waits while the run's reader is behind, or while the room that is left is for the running tasks.
     pub(super) fn await_turn(&self, clock: Clock, running: &Running, cancel: &Cancel) {
-        while !cancel.is_cancelled() && self.0.lock().holds_back(clock.now(), running) {
+        while !cancel.is_cancelled() && self.holds_back(clock.now(), running) {
             cancel.wait(clock, clock.now() + CHECK_INTERVAL);
         }
+    }
+
+    fn holds_back(&self, now: Instant, running: &Running) -> bool {
+        let mut state = self.state.lock();
+        state.forget_printed();
+        let Some(oldest) = state.waiting.front_mut() else { return false };
+        let is_news = now < *oldest.seen_at.get_or_insert(now) + NEWS_TIME;
+        let lacks_room = || {
+            let free_bytes = disk_space::free_bytes(&self.folder);
+            free_bytes.is_some_and(|free_bytes| free_bytes < 2 * state.waiting_bytes)
+        };
+        // With `-k`, a run that prints nothing waits for some task, which may be this very one.
+        state.waiting_bytes > WAITING_BYTES
+            && (is_news || self.is_run_printing() || lacks_room() && !running.list().is_empty())
+    }
+
+    fn is_run_printing(&self) -> bool {
+        File::open(&self.printing_lock).is_ok_and(|file| file.try_lock_shared().is_err())
     }
 }
 
 impl State {
-    fn holds_back(&mut self, now: Instant, running: &Running) -> bool {
+    fn forget_printed(&mut self) {
         for position in (0..self.waiting.len().min(FIRST_FILES)).rev() {
             if !self.waiting[position].path.exists() {
-                self.waiting_bytes -= self.waiting.remove(position).map_or(0, |it| it.length);
+                self.forget(position);
             }
         }
-        let Some(oldest) = self.waiting.front_mut() else { return false };
-        let is_news = now < *oldest.seen_at.get_or_insert(now) + NEWS_TIME;
-        let lacks_room = || {
-            let free_bytes = disk_space::free_bytes(&private_folder::of_streams());
-            free_bytes.is_some_and(|free_bytes| free_bytes < 2 * self.waiting_bytes)
-        };
-        // With `-k`, a run that prints nothing waits for some task, which may be this very one.
-        self.waiting_bytes > WAITING_BYTES
-            && (is_news || is_run_printing() || lacks_room() && !running.list().is_empty())
     }
-}
 
-fn is_run_printing() -> bool {
-    let lock = private_folder::printing_lock(std::os::unix::process::parent_id());
-    File::open(lock).is_ok_and(|file| file.try_lock_shared().is_err())
+    fn forget(&mut self, position: usize) {
+        self.waiting_bytes -= self.waiting.remove(position).map_or(0, |passed| passed.length);
+    }
 }
