@@ -18,7 +18,7 @@ use std::path::{Component, Path, PathBuf};
 use client::{JobTasks, OutputAt, output_at, output_path};
 use node::text::{first_few, is_url};
 use proto::description::RESULT_OUTPUT;
-use proto::description::{FOR_GET_FOLDER, PATH_BYTES, PlaceholderValues, substitute};
+use proto::description::{PATH_BYTES, PlaceholderValues, name_for_get, substitute};
 use proto::segment::Output;
 use proto::status::OutputKind;
 
@@ -98,16 +98,16 @@ impl Choice {
 enum Scope {
     /// Those that the job has asked to keep.
     Declared,
-    /// Those of [`FOR_GET_FOLDER`]. They count only if no task has a declared one that fits.
+    /// Those that are kept only for `--get`. They count only if no task has a declared one that fits.
     ForGet,
 }
 
 impl Scope {
     fn select(self, outputs: &[Output]) -> Cow<'_, [Output]> {
-        let is_declared = |output: &Output| !output.name.starts_with(FOR_GET_FOLDER);
+        let is_declared = |output: &Output| name_for_get(&output.name).is_none();
         let renamed = |output: &Output| {
             Some(Output {
-                name: output.name.strip_prefix(FOR_GET_FOLDER)?.to_vec(),
+                name: name_for_get(&output.name).filter(|name| !name.is_empty())?.to_vec(),
                 ..output.clone()
             })
         };

@@ -2,7 +2,7 @@
 //!
 //! Each decision has one place:
 //! - `identity` says what counts for equality, and `search` finds the earlier jobs, up to the one of `fresh_runs`.
-//! - `usable` checks their results.
+//! - `usable` checks their results, and `kept_files` whether those suffice for `--get`.
 //! - `comparison` is pure, and decides for each task. Its outcome is a `plan`.
 //!
 //! For the steps of a flow, `steps` decides and `step_jobs` carries out.
@@ -16,6 +16,7 @@ mod fingerprint;
 mod fresh_runs;
 mod identity;
 mod jobs;
+mod kept_files;
 mod old_results;
 mod plan;
 mod search;

@@ -34,6 +34,7 @@ pub use self::options::{
     MACHINE_CREDENTIALS_VARIABLE, MIRROR_ROOT, MemorySize, Options, PROGRAM_VARIABLE, ResultsInput,
     SCRIPTS_VARIABLE, STDIN_INPUT, Settings, Start, THREADS_VARIABLE, TRANSFER_ENTRY,
     TRANSFER_TIMEOUT_VARIABLE, UMASK_VARIABLE, VARIABLES_FILE, WALKS_VARIABLE, WORKDIR_INPUT,
+    name_for_get,
 };
 pub use self::placeholders::{PATH_BYTES, PlaceholderValues, input_placeholder, substitute};
 pub use self::settings::FullDescription;

@@ -17,7 +17,7 @@ use super::fingerprint::fingerprint_of;
 use super::jobs::NewJob;
 use super::plan::{Action, EarlierJobs, Heading, ReuseBy, ReusePlan, TaskPlan};
 use super::search::Namesakes;
-use super::usable::{has_missed_results, has_shrunk_since};
+use super::usable::{Defect, has_missed_results, has_shrunk_since};
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
@@ -75,7 +75,7 @@ impl NewJob<'_> {
             && !new.uses_index(&submission.program, &mut trees)?;
         let comparison = Comparison::new(rows_of(&tasks, rows_may_move));
         let mut planner =
-            Planner { client, new, earlier, trees, comparison, wants_more_replicas: false };
+            Planner { client, full, new, earlier, trees, comparison, wants_more_replicas: false };
         let mut moved_count = 0;
         for (source, old) in (0..).zip(&namesakes.compared) {
             if planner.comparison.has_all_results() {
@@ -118,10 +118,7 @@ impl NewJob<'_> {
         if old.task_count() > ReuseBy::TASKS {
             return Ok(None);
         }
-        let tasks = self.client.has_dropped_wanted_files(old, &self.full).and_then(|has_dropped| {
-            if has_dropped { Ok(None) } else { self.client.tasks_of(old).map(Some) }
-        });
-        match tasks {
+        match self.client.tasks_of(old).map(Some) {
             Err(error) if error.is_of_gone_data() => Ok(None),
             tasks => tasks,
         }
@@ -146,6 +143,7 @@ impl NewJob<'_> {
 /// The state of one comparison of commands.
 struct Planner<'a> {
     client: &'a Client,
+    full: &'a FullDescription,
     new: Version<'a>,
     earlier: &'a EarlierJobs,
     trees: Trees<'a>,
@@ -180,7 +178,8 @@ impl Planner<'_> {
             }
             self.wants_more_replicas |= self.new.replica_count > old.replica_count;
             let compared = self
-                .keep_equal_entries(&old, &mut pairs)
+                .keep_with_wanted_files(job, &mut pairs)
+                .and_then(|()| self.keep_equal_entries(&old, &mut pairs))
                 .and_then(|()| self.keep_equal_results(job, &old, &mut pairs));
             match compared {
                 Ok(()) => equal.extend(pairs),
@@ -192,6 +191,17 @@ impl Planner<'_> {
         }
         self.trees.keep_only_inputs_of(&self.new.job);
         Ok(equal)
+    }
+
+    fn keep_with_wanted_files(
+        &mut self,
+        job: &Lineage,
+        pairs: &mut Vec<Pair>,
+    ) -> Result<(), ClientError> {
+        let lacking = self.client.tasks_without_wanted_files(job, self.full)?;
+        let refused = Vec::from_iter(pairs.extract_if(.., |it| lacking.contains(it.old.into())));
+        self.comparison.refuse(&refused, RunReason::OtherVersion, Defect::DroppedFiles.clause());
+        Ok(())
     }
 
     fn started_before_dependency(

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use node::pattern::Pattern;
-use proto::description::{
-    FOR_GET_FOLDER, FOR_GET_VARIABLE, FullDescription, JobDescription, Options, Start,
-};
+use proto::description::{FullDescription, Options, Start};
 use proto::ids::JobId;
 use proto::status::JobState;
 
@@ -127,7 +124,7 @@ impl Client {
         if matches!(options.start, Start::InPlace(_)) && notices.contains(&Code::ChangedProgram) {
             return Ok(Some(Defect::ProgramChanged));
         }
-        if self.has_dropped_wanted_files(equal, new)? {
+        if !self.tasks_without_wanted_files(equal, new)?.is_empty() {
             return Ok(Some(Defect::DroppedFiles));
         }
         for needed in BTreeSet::from_iter(options.needed_jobs()) {
@@ -154,48 +151,6 @@ impl Client {
         }
         Ok(of_results)
     }
-
-    /// Returns true if the `--get` of the new job asks for files that an earlier one has not kept.
-    pub(super) fn has_dropped_wanted_files(
-        &self,
-        earlier: &Lineage,
-        new: &FullDescription,
-    ) -> Result<bool, ClientError> {
-        let mut wanted = patterns_for_get(&new.description);
-        if wanted.is_empty() {
-            return Ok(false);
-        }
-        let (old, _) = self.describe_fully(earlier.id())?;
-        let old = self.whole_description(old.description)?;
-        let kept = patterns_for_get(&old);
-        // Its program may yet keep the files by itself, as it had to in release 0.4.0.
-        if kept.is_empty() && earlier.summary().done_count == 0 {
-            return Ok(false);
-        }
-        // A worker before 0.5.0 was told in vain. That shows only when the job has ended.
-        let has_results = earlier.summary().state.is_final() && earlier.summary().done_count > 0;
-        wanted.retain(|pattern| has_results || !kept.contains(pattern));
-        let mut unmet = Vec::from_iter(wanted.into_iter().map(|text| (text, Pattern::new(text))));
-        let mut tasks = self.outputs_in(earlier, Lineage::ALL);
-        while !unmet.is_empty()
-            && let Some(task) = tasks.next_task()?
-        {
-            for output in task.outputs.iter().filter(|output| !output.name.is_empty()) {
-                let for_get = output.name.strip_prefix(FOR_GET_FOLDER);
-                unmet.retain(|(text, pattern)| {
-                    // Another pattern may have kept only some of the matches.
-                    let counts = for_get.is_none() || kept.contains(text) || kept.contains(&"*");
-                    !(counts && pattern.selects(for_get.unwrap_or(&output.name)))
-                });
-            }
-        }
-        Ok(!unmet.is_empty())
-    }
-}
-
-fn patterns_for_get(job: &JobDescription) -> Vec<&str> {
-    let variable = job.environment.iter().find(|(name, _)| name == FOR_GET_VARIABLE);
-    variable.map(|(_, text)| text.lines().collect()).unwrap_or_default()
 }
 
 /// Returns true if a retry of `input` was forgotten after the submission of `reader`, with its results.

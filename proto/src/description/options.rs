@@ -29,8 +29,15 @@ pub const LOCAL_RUN_LABEL: &str = "remuda.local/";
 pub const FOR_GET_VARIABLE: &str = "_REMUDA_FOR_GET";
 
 /// The folder of outputs with the files that are kept only for those patterns. They lie apart, because a
-/// task that keeps its own outputs may have rejected them.
-pub const FOR_GET_FOLDER: &[u8] = b".for-get/";
+/// task that keeps its own outputs may have rejected them. It is empty if the worker has searched in vain.
+pub const FOR_GET_FOLDER: &[u8] = b".for-get";
+
+/// Returns an output's path in [`FOR_GET_FOLDER`], which is empty for the folder itself.
+#[must_use]
+pub fn name_for_get(output: &[u8]) -> Option<&[u8]> {
+    let rest = output.strip_prefix(FOR_GET_FOLDER)?;
+    rest.strip_prefix(b"/").or(rest.is_empty().then_some(rest))
+}
 
 /// The name of the input that `--stdin` creates.
 pub const STDIN_INPUT: &str = ".stdin";

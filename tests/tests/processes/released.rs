@@ -236,6 +236,30 @@ fn files_for_get_avoid_a_released_worker_and_its_tasks_are_not_reused() {
 }
 
 #[test]
+fn reuse_repeats_the_tasks_whose_released_worker_has_dropped_their_files() {
+    let Some(mut lab) = has(Need::Released(3)).then(with_released_worker) else { return };
+    // Otherwise the balancer waits a minute for the newer worker that has just left.
+    lab.site.restart("balancer-1");
+    let work =
+        "echo {n} >>$HERE/runs; test {n} = 1 -o -e $HERE/go || exit 1; test {n} = 3 || touch {n}.j";
+    let submit = |flags: &str| {
+        format!(
+            "remuda submit --name j {flags} --env HERE=$PWD --param n=1..3 --get out/ -- sh -c '{work}'"
+        )
+    };
+    let first = submit("");
+    let again = submit("--reuse=rows");
+    lab.site.says(&format!("chmod a+rwx .; {first}"), 1, "");
+    lab.site.stop("worker-old", Signal::TERM);
+    lab.site.restart("worker-1");
+    lab.site.ok("touch go; remuda retry --failed --wait j; rm runs");
+    lab.site.prints(
+        &format!("for it in 1 2; do {again} >&2; done; cat runs; ls -A out"),
+        "1\n1.j\n2.j\n",
+    );
+}
+
+#[test]
 fn a_released_balancer_loses_no_task_with_checkpoints_or_two_sizes() {
     if !has(Need::Released(3)) {
         return;

@@ -353,7 +353,7 @@ impl CommandRuntime {
             stage.sources.private = Private::All;
         }
         let has_outputs = !matches!(trace, FolderChange::Nothing)
-            || !stage.sources.patterns.is_empty()
+            || stage.sources.has_any_pattern()
             || task.spec.options.start == Start::Workdir;
         // A task that goes back to the queue has no outcome that could name them.
         let has_outputs =

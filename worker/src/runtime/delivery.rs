@@ -9,7 +9,6 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
@@ -175,11 +174,7 @@ pub(super) struct Delivery {
     failure: Option<OutputError>,
     /// The turn of this try, if room is scarce.
     claim: Option<Claim>,
-    /// Where the files in a user's folder are copied before a wait, in which the user may change them.
-    pub(super) folder_for_copies: Option<PathBuf>,
-    copies: Option<Copies>,
-    /// The files that have a copy, while the uploads of this try may still read them.
-    originals: Vec<File>,
+    pub(super) copies: Copies,
     /// False if full storage ends the delivery.
     pub(super) waits_for_room: bool,
     has_waited: bool,
@@ -206,9 +201,7 @@ impl Delivery {
             stamp: u64::MAX,
             failure: None,
             claim: None,
-            folder_for_copies: None,
-            copies: None,
-            originals: Vec::new(),
+            copies: Copies::default(),
             waits_for_room: true,
             has_waited: false,
             recovery_check_at: None,
@@ -303,30 +296,18 @@ impl Delivery {
         self.begun_count = 0;
         self.stamp = u64::MAX;
         self.uploads.clear();
-        self.originals.clear();
+        self.copies.close_originals();
         self.failure = None;
         Ok(())
     }
 
     fn has_files_to_copy(&self) -> bool {
-        self.folder_for_copies.is_some() && self.files.iter().any(|file| file.place.is_shared)
+        self.files.iter().any(|file| self.copies.would_take(&file.place))
     }
 
-    /// A file without a copy is still stored, unless it changes.
     fn copy_shared_files(&mut self, cancel: &Cancel) {
-        let Some(folder) = self.folder_for_copies.take() else { return };
-        let Ok(copies) = Copies::make(folder) else { return };
-        let shared = self.files.iter_mut().enumerate().filter(|(_, file)| file.place.is_shared);
-        for (number, file) in shared.take_while(|_| !cancel.is_cancelled()) {
-            match copies.add(&file.place, file.open.as_ref(), number) {
-                Ok(copy) => {
-                    file.place = copy;
-                    self.originals.extend(file.open.take());
-                }
-                Err(error) => tracing::debug!(%error, "an output that waits is not copied"),
-            }
-        }
-        self.copies = Some(copies);
+        let files = self.files.iter_mut().map(|file| (&mut file.place, &mut file.open));
+        self.copies.replace(files, cancel);
     }
 
     /// Forgets the files, so that they can be added again.
@@ -351,7 +332,7 @@ impl Delivery {
         self.await_uploads(0, cancel)?;
         match self.failure.take() {
             // An original may have changed, and the next try reads its copy.
-            Some(OutputError::Machine(why)) if !self.originals.is_empty() => {
+            Some(OutputError::Machine(why)) if self.copies.has_originals() => {
                 return Err(OutputError::Storage(Obstacle::Away, why));
             }
             Some(failure) => return Err(failure),

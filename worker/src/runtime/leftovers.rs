@@ -75,28 +75,31 @@ impl Leftovers {
         }
     }
 
-    /// Returns the files for those patterns of `--get` that no output matches.
-    pub(super) fn wanted(&self, outputs: &[&[u8]]) -> io::Result<Vec<PathBuf>> {
+    pub(super) fn has_patterns(&self) -> bool {
+        !self.patterns.is_empty()
+    }
+
+    /// Returns the files for those patterns of `--get` that no output matches, if there are such patterns.
+    pub(super) fn wanted(&self, outputs: &[&[u8]]) -> io::Result<Option<Vec<PathBuf>>> {
         let mut patterns = Vec::from_iter(self.patterns.lines().map(Pattern::new));
         patterns.retain(|pattern| !outputs.iter().any(|name| pattern.selects(name)));
-        let mut wanted = Vec::new();
-        if !patterns.is_empty() {
-            let takes_all = patterns.iter().any(|pattern| pattern.text() == "*");
-            let is_selected = |path: &Path| {
-                // A hidden folder beside the results is most often a program's cache.
-                takes_all
-                    && path.parent() == Some(Path::new(""))
-                    && self.searched.join(path).is_file()
-                    || patterns.iter().any(|it| it.selects(path.as_os_str().as_bytes()))
-            };
-            self.search(&is_selected, |path, found| {
-                if is_selected(&path) && self.is_of_task(&path, found) {
-                    wanted.push(path);
-                }
-                ControlFlow::Continue(())
-            })?;
+        if patterns.is_empty() {
+            return Ok(None);
         }
-        Ok(wanted)
+        let takes_all = patterns.iter().any(|pattern| pattern.text() == "*");
+        let is_selected = |path: &Path| {
+            // A hidden folder beside the results is most often a program's cache.
+            takes_all && path.parent() == Some(Path::new("")) && self.searched.join(path).is_file()
+                || patterns.iter().any(|it| it.selects(path.as_os_str().as_bytes()))
+        };
+        let mut wanted = Vec::new();
+        self.search(&is_selected, |path, found| {
+            if is_selected(&path) && self.is_of_task(&path, found) {
+                wanted.push(path);
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(Some(wanted))
     }
 
     /// Returns the notice for a task that keeps no file, if one is due.

@@ -73,6 +73,13 @@ pub(super) struct Sources {
     pub(super) step: Option<StepTask>,
 }
 
+impl Sources {
+    /// Returns true if the job has a pattern of `--output` or `--get`. Even the lack of a match is then recorded.
+    pub(super) fn has_any_pattern(&self) -> bool {
+        !self.patterns.is_empty() || self.leftovers.as_ref().is_some_and(Leftovers::has_patterns)
+    }
+}
+
 /// The files of a task that nobody changes after its end, so that they can be stored later, and cached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Private {
@@ -152,6 +159,19 @@ pub(super) struct Listing<'a> {
 }
 
 impl<'a> Listing<'a> {
+    /// Lists the outputs of an attempt that has ended. In place, later listings keep to the first.
+    pub(super) fn after_end(
+        folder: &TaskFolder,
+        sources: &Sources,
+        cancel: &'a Cancel,
+    ) -> io::Result<Listing<'a>> {
+        let listing = Listing::of(folder, sources, cancel)?;
+        if sources.is_in_place {
+            sources.at_end.get_or_init(|| listing.stamps.clone());
+        }
+        Ok(listing)
+    }
+
     /// Lists all outputs. An error is either the machine's fault or [`io::ErrorKind::Interrupted`].
     pub(super) fn of(
         folder: &TaskFolder,
@@ -193,8 +213,6 @@ impl<'a> Listing<'a> {
             }
             if let Some(at_end) = sources.at_end.get() {
                 listing.leave_out_later(at_end, first_match);
-            } else if sources.is_in_place {
-                sources.at_end.get_or_init(|| listing.stamps.clone());
             }
         }
         if let Some(mirror) = &sources.mirror {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use node::files::{Files, RealFiles};
 use rustix::fs::OFlags;
 
+use super::cancel::Cancel;
 use super::copy::OWN_FOLDER;
 use super::inside::{open_inside, open_root};
 
@@ -33,21 +34,71 @@ impl OutputFile {
     }
 }
 
+/// Copies the files in a user's folder before a wait, in which the user may change them.
+#[derive(Debug, Default)]
+pub(super) struct Copies {
+    /// Where they go. It is `None` once that was tried.
+    path: Option<PathBuf>,
+    folder: Option<Folder>,
+    /// The files that have a copy, while the uploads of this try may still read them.
+    originals: Vec<File>,
+}
+
+impl Copies {
+    pub(super) fn in_folder(path: Option<PathBuf>) -> Copies {
+        Copies { path, ..Copies::default() }
+    }
+
+    pub(super) fn would_take(&self, file: &OutputFile) -> bool {
+        self.path.is_some() && file.is_shared
+    }
+
+    /// Puts copies in the place of the files, each of which may be open. One without a copy is still stored,
+    /// unless it changes.
+    pub(super) fn replace<'a>(
+        &mut self,
+        files: impl Iterator<Item = (&'a mut OutputFile, &'a mut Option<File>)>,
+        cancel: &Cancel,
+    ) {
+        let Some(Ok(folder)) = self.path.take().map(Folder::make) else { return };
+        let shared = files.filter(|(file, _)| file.is_shared).enumerate();
+        for (number, (file, open)) in shared.take_while(|_| !cancel.is_cancelled()) {
+            match folder.add(file, open.as_ref(), number) {
+                Ok(copy) => {
+                    *file = copy;
+                    self.originals.extend(open.take());
+                }
+                Err(error) => tracing::debug!(%error, "an output that waits is not copied"),
+            }
+        }
+        self.folder = Some(folder);
+    }
+
+    /// Returns true if this try has read a file that the next one takes from its copy.
+    pub(super) fn has_originals(&self) -> bool {
+        !self.originals.is_empty()
+    }
+
+    pub(super) fn close_originals(&mut self) {
+        self.originals.clear();
+    }
+}
+
 /// A folder that lasts as long as this value.
 #[derive(Debug)]
-pub(super) struct Copies {
+struct Folder {
     path: PathBuf,
     open: Arc<OwnedFd>,
 }
 
-impl Copies {
-    pub(super) fn make(path: PathBuf) -> io::Result<Copies> {
+impl Folder {
+    fn make(path: PathBuf) -> io::Result<Folder> {
         DirBuilder::new().mode(OWN_FOLDER).create(&path)?;
-        Ok(Copies { open: Arc::new(open_root(&path)?), path })
+        Ok(Folder { open: Arc::new(open_root(&path)?), path })
     }
 
     /// Returns the place of the copy. `open` is the file itself, whose path may lead to another by now.
-    pub(super) fn add(
+    fn add(
         &self,
         original: &OutputFile,
         open: Option<&File>,
@@ -70,7 +121,7 @@ impl Copies {
     }
 }
 
-impl Drop for Copies {
+impl Drop for Folder {
     fn drop(&mut self) {
         // What stays goes with the task's folder.
         let _ = fs::remove_dir_all(&self.path);

@@ -27,7 +27,7 @@ use super::delivery::{Delivered, Delivery, OutputError};
 use super::folder::TaskFolder;
 use super::inside::open_root;
 use super::listing::{Kind, Listed, Listing, Private, STREAMS, Sources, shown};
-use super::output_file::OutputFile;
+use super::output_file::{Copies, OutputFile};
 use super::passed_streams::PassedStreams;
 use super::stamp::Stamp;
 use super::task::{Ending, Task};
@@ -138,7 +138,8 @@ pub(super) fn gather(
 fn has_files(folder: &TaskFolder, sources: &Sources, cancel: &Cancel) -> bool {
     sources.mirror.is_none()
         && sources.step.is_none()
-        && Listing::of(folder, sources, cancel).is_ok_and(|listing| !listing.listed.is_empty())
+        && Listing::after_end(folder, sources, cancel)
+            .is_ok_and(|listing| !listing.listed.is_empty())
 }
 
 /// Stores the outputs of a cancelled attempt. It waits for storage that is away. If that has no room, stores the
@@ -246,7 +247,8 @@ impl<'a> Gathering<'a> {
         is_done: bool,
     ) -> Result<bool, OutputError> {
         self.is_in_place = sources.is_in_place;
-        self.delivery.folder_for_copies = sources.is_in_place.then(|| folder.path().join("copies"));
+        self.delivery.copies =
+            Copies::in_folder(sources.is_in_place.then(|| folder.path().join("copies")));
         let mut patience = Patience::default();
         let (mut listing, of_dropped) = loop {
             match self.files(folder, sources, is_done) {
@@ -315,7 +317,7 @@ impl<'a> Gathering<'a> {
     where
         'a: 'b,
     {
-        let mut listing = Listing::of(folder, sources, self.cancel)?;
+        let mut listing = Listing::after_end(folder, sources, self.cancel)?;
         let of_dropped = if is_done { listing.add_leftovers(folder, sources)? } else { None };
         let listed = std::mem::take(&mut listing.listed);
         let scratch = folder.scratch();

@@ -119,7 +119,6 @@ impl Stage {
     ) -> Result<(), RunError> {
         self.sources.old = Some(BTreeMap::new());
         let old = Listing::of(folder, &self.sources, cancel).map_err(RunError::of_copying)?.stamps;
-        self.sources.at_end.take();
         let now = time_of_day();
         if let Some(pause) = old.values().map(|stamp| stamp.rest_of_tick(now)).max() {
             cancel.wait(clock, clock.now() + pause);
@@ -132,7 +131,7 @@ impl Stage {
     pub(super) fn record_files_at_end(&self, folder: &TaskFolder, cancel: &Cancel) {
         let sources = &self.sources;
         if sources.is_in_place && !sources.patterns.is_empty() && sources.at_end.get().is_none() {
-            let _ = Listing::of(folder, sources, cancel);
+            let _ = Listing::after_end(folder, sources, cancel);
             // If that has failed, no match counts as the attempt's.
             sources.at_end.get_or_init(BTreeMap::new);
         }

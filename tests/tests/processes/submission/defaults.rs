@@ -116,6 +116,16 @@ fn get_reuses_no_task_whose_file_was_dropped_and_guesses_no_name() {
 }
 
 #[test]
+fn get_reuses_a_task_that_has_left_no_file() {
+    cluster("auto").prints(
+        r#"for unit in job rows; do
+            get() { remuda submit --name $unit --reuse $unit --param n=1,2 --get "$unit/{n}/" -- sh -c 'test {n} = 1 || touch a'; }
+            { get; get; } | uniq | wc -l; find $unit -mindepth 2
+        done"#,
+        "1\njob/2/a\n1\nrows/2/a\n");
+}
+
+#[test]
 fn get_fetches_no_file_that_every_task_has_rejected() {
     cluster("auto").prints(
         r#"mkdir p; cd p; echo 'echo bad >0.bam; grep -q good 0.bam && cp 0.bam $REMUDA_OUTPUTS; true' >check.sh

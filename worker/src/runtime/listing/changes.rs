@@ -15,7 +15,7 @@ use proto::tree::ModificationTime;
 use rustix::fs::{FileType, Mode, OFlags, Stat, fstat};
 use rustix::process::{getegid, geteuid};
 
-use super::{Kind, Listed, Listing, STREAMS, Sources, Visit};
+use super::{Kind, Listed, Listing, STREAMS, Sources, Visit, below};
 use crate::runtime::folder::TaskFolder;
 use crate::runtime::inside::open_inside;
 use crate::runtime::mirror::Mirror;
@@ -148,17 +148,21 @@ impl Listing<'_> {
         let start = sources.start.clone().unwrap_or_else(|| folder.scratch());
         let wanted =
             leftovers.wanted(&Vec::from_iter(self.listed.iter().map(|output| &*output.name)))?;
-        for path in &wanted {
-            let name = [FOR_GET_FOLDER, path.as_os_str().as_bytes()].concat();
+        for path in wanted.iter().flatten() {
+            let name = below(FOR_GET_FOLDER, path.as_os_str().as_bytes());
             self.add_path(&start, path, name.clone())
                 .or_else(|error| self.record_unreadable(&name, error))?;
         }
-        if !wanted.is_empty() {
-            self.separate_names();
-        } else if self.listed.is_empty() {
-            return Ok(leftovers.notice());
+        let keeps_nothing = self.listed.is_empty() && !self.has_loss;
+        let notice = keeps_nothing.then(|| leftovers.notice()).flatten();
+        let Some(wanted) = wanted else { return Ok(notice) };
+        if wanted.is_empty() {
+            // By this, reuse tells the task from one whose older worker has dropped its files.
+            let name = FOR_GET_FOLDER.to_vec();
+            self.listed.push(Listed { name, mode: 0o755, kind: Kind::Folder, stamp_at_end: None });
         }
-        Ok(None)
+        self.separate_names();
+        Ok(notice)
     }
 
     /// Adds a file, or a folder with all that it holds.
