@@ -1,13 +1,15 @@
 //! The loop of a run: submits tasks as slots need them, and takes their results as they end.
 //!
 //! `intake.rs` holds the tasks that have no job yet. `results.rs` prints and fetches, `live.rs` serves
-//! `--line-buffer`, `holding.rs` serves `-k`, and `adoption.rs` takes over the jobs of a run that has died.
+//! `--line-buffer`, `holding.rs` serves `-k`, `adoption.rs` takes over the jobs of a run that has died, and
+//! `sharing.rs` leaves items to those that go on.
 
 mod adoption;
 mod holding;
 mod intake;
 mod live;
 mod results;
+mod sharing;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,6 +29,7 @@ use self::intake::{BATCH_TASKS, Intake};
 use crate::flags::Run;
 use crate::held::HeldStreams;
 use crate::interruption::{UploadWatch, cancel_all};
+use crate::journal::neighbours::Neighbours;
 use crate::journal::{Journal, Journals, Key};
 use crate::printer::{Live, Printer, shown};
 use crate::site::{Kind, Site};
@@ -46,6 +49,10 @@ pub(crate) struct EventLoop<'a> {
     flags: &'a Run,
     site: Site<'a>,
     journal: Journal,
+    /// Set with `--resume`.
+    neighbours: Option<Neighbours>,
+    /// True if a run without `--resume` would repeat the further items.
+    is_behind_fresh_run: bool,
     clock: Clock,
     stop: Stop,
     upload_watch: UploadWatch,
@@ -124,6 +131,8 @@ impl<'a> EventLoop<'a> {
             flags,
             site,
             journal,
+            neighbours: None,
+            is_behind_fresh_run: false,
             clock,
             stop,
             upload_watch,
@@ -202,6 +211,7 @@ impl<'a> EventLoop<'a> {
         let mut workers =
             self.flags.line_buffer.then(|| cluster.client().workers()).transpose().or_fail()?;
         if self.flags.resume {
+            let mut neighbours = Neighbours::of(journals, &self.journal);
             tasks.history = journals.read()?;
             if !tasks.history.open_jobs.is_empty() {
                 // Only the items show the place of an adopted task among those that run again.
@@ -214,6 +224,8 @@ impl<'a> EventLoop<'a> {
                 tasks.history = journals.read()?;
                 self.site.select_again()?;
             }
+            neighbours.begin_after(&tasks.history);
+            self.neighbours = Some(neighbours);
             self.check_held(&mut tasks.history)?;
             // The user decides about their files. Another attempt would write over them.
             self.unfetched.drain(..).for_each(|key| tasks.history.add_done(key));
@@ -242,13 +254,14 @@ impl<'a> EventLoop<'a> {
         while !self.jobs.is_empty() {
             self.attend(workers.as_mut())?;
         }
-        intake.failure.map_or(Ok(()), Err)
+        intake.failure.map_or_else(|| self.await_neighbours(), Err)
     }
 
     /// Returns true if no further task may start. Somebody else may have cancelled a job.
     fn is_stopping(&self) -> bool {
         self.stop.is_requested()
             || self.tally.cancelled_count > 0
+            || self.is_behind_fresh_run
             || self.flags.halt.is_some_and(|halt| self.tally.has_reached(halt))
     }
 
@@ -272,20 +285,19 @@ impl<'a> EventLoop<'a> {
     }
 
     fn submit(&mut self, mut tasks: Vec<Task>) -> Result<(), Failure> {
-        self.tally.task_count += tasks.iter().filter(|task| task.held.is_none()).count() as u64;
         for task in tasks.extract_if(.., |task| task.refusal.is_some()) {
-            self.tally.failures.add(format!(
-                "{}: {}",
-                shown(&task.label),
-                task.refusal.unwrap_or_default()
-            ));
+            self.tally.add_refused(&shown(&task.label), &task.refusal.unwrap_or_default());
         }
-        let mut tasks = self.without_held(tasks)?;
         if tasks.is_empty() {
             return Ok(());
         }
         let job = client::new_job_id().or_fail()?;
-        self.journal.add_job(job, tasks.iter().map(|task| &*task.keys))?;
+        self.claim(job, &mut tasks)?;
+        let mut tasks = self.without_held(tasks)?;
+        if tasks.is_empty() {
+            return Ok(());
+        }
+        self.tally.task_count += tasks.len() as u64;
         self.progress.hide();
         let open_jobs = self.jobs.keys().copied().collect();
         let sent = self.site.send_mirror(&mut tasks, &self.upload_watch, open_jobs)?;

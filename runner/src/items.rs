@@ -148,10 +148,8 @@ impl Sources {
             self.name_last(&[("line", Part::Whole)]);
         }
         if !flags.each_file.is_empty() {
-            let tasks = tasks_of(
-                flags.each_file.iter().fold(Command::new("true").arg("{path}"), Command::each_file),
-            )?;
-            self.add_values(rows_of(tasks).filter_map(|mut row| row.pop().map(Ok)));
+            let files = files_like(&flags.each_file)?.into_iter().flat_map(rows_of);
+            self.add_values(files.filter_map(|mut row| row.pop().map(Ok)));
             self.name_last(&[
                 ("file", Part::Whole),
                 ("path", Part::Whole),
@@ -316,6 +314,21 @@ fn separator(text: &str) -> Result<Regex, Failure> {
 }
 
 /// Returns the tasks that `remuda submit` would make.
+/// Returns `None` if nothing matches. That is no error here, because earlier runs may have used up the files.
+fn files_like(patterns: &[String]) -> remuda::Result<Option<JobTasks>> {
+    let mut command = Command::new("true");
+    let mut has_match = false;
+    for pattern in patterns {
+        if remuda::is_pattern_without_match(pattern) {
+            output::note(Code::FilePattern, &format!("--each-file {pattern:?} matches no file"));
+        } else {
+            command.each_file(pattern);
+            has_match = true;
+        }
+    }
+    has_match.then(|| tasks_of(command.arg("{path}"))).transpose()
+}
+
 fn tasks_of(command: &mut Command) -> remuda::Result<JobTasks> {
     let mut checked = command.written_by(remuda::FrontEnd::Flags, None).check()?;
     output::all_notes(checked.coded_notes());

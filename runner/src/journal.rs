@@ -3,11 +3,12 @@
 //! Each run appends to a file of its own, which holds only digests and the UUIDs of jobs. A run without
 //! `--resume` makes its items undone. If it has not come to the end of its items, that holds for all.
 
+pub(crate) mod neighbours;
 pub(crate) mod writers;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
@@ -22,6 +23,9 @@ use terminal::failure::{Context, Failure};
 use crate::held::{Copies, HeldStreams};
 
 const MARK_EXTENSION: &str = "writer";
+const CLAIMS_LOCK: &str = "claims.lock";
+
+const RECORD_BYTES: usize = 17;
 
 const KEPT: Duration = Duration::from_secs(30 * 24 * 3_600);
 const CLEANING_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
@@ -60,6 +64,7 @@ mod kind {
 }
 
 /// The folder with the journals of one command.
+#[derive(Clone)]
 pub(crate) struct Journals(PathBuf);
 
 /// The journal of this run. Its lock shows that the run is alive.
@@ -85,6 +90,8 @@ pub(crate) struct History {
     pub(crate) job_order: Vec<JobId>,
     /// The jobs of the runs that still go on.
     jobs_of_living: Vec<JobId>,
+    /// How much of each journal was read.
+    record_counts: BTreeMap<PathBuf, usize>,
 }
 
 struct HeldTask {
@@ -155,29 +162,33 @@ impl Journals {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
             // A folder takes a lock too, and a file there would need a meaning.
             let turn = File::open(&self.0)?;
-            let is_awaited = |path: &PathBuf| {
-                is_journal(path) && is_alive(path) && !process_of(path).is_some_and(&is_ignored)
-            };
-            let living = || entries_of(&self.0).into_iter().find(is_awaited);
-            if turn.try_lock().is_err() || living().is_some() {
-                before_wait();
-            }
-            // NFS locks only what is open for writing. The journals still hold this run back.
-            let _ = turn.lock();
-            while let Some(journal) = living() {
+            let is_awaited =
+                |path: &PathBuf| is_alive(path) && !process_of(path).is_some_and(&is_ignored);
+            let mut before_wait = Some(before_wait);
+            loop {
+                // NFS locks only what is open for writing. The journals still hold this run back.
+                let _ = turn.lock();
+                let Some(journal) = self.paths().find(is_awaited) else { return Ok(turn) };
+                // That run may need another one to begin, which does not wait for it.
+                let _ = turn.unlock();
+                before_wait.take().into_iter().for_each(|call| call());
                 File::open(journal)?.lock_shared()?;
             }
-            Ok(turn)
         };
         wait().context(|| format!("use {}", self.0.display()))
     }
 
     pub(crate) fn read(&self) -> Result<History, Failure> {
         let mut history = History::default();
-        for path in entries_of(&self.0).into_iter().filter(|path| is_journal(path)) {
+        for path in self.paths() {
             history.add(&path).context(|| format!("read {}", path.display()))?;
         }
         Ok(history)
+    }
+
+    /// Returns the journals, the oldest first.
+    fn paths(&self) -> impl Iterator<Item = PathBuf> {
+        entries_of(&self.0).into_iter().filter(|path| is_journal(path))
     }
 
     /// Removes the copies of streams whose items a fresh run has made undone.
@@ -274,7 +285,8 @@ impl Journal {
     }
 
     pub(crate) fn end_items(&mut self) -> Result<(), Failure> {
-        self.add(kind::ALL_SUBMITTED, 0)
+        self.add(kind::ALL_SUBMITTED, 0)?;
+        self.flush()
     }
 
     pub(crate) fn end(mut self) -> Result<(), Failure> {
@@ -358,10 +370,12 @@ impl History {
         let mut along = Vec::new();
         let mut job = JobId(0);
         let mut holding_job = JobId(0);
+        let mut record_count = 0;
         for (position, (kind, number)) in records(path)?.enumerate() {
             let key = Key::from_number(number);
             let after_key = (number >> Key::BITS) as u32;
             let is_trusted = position < trusted_count;
+            record_count += 1;
             match kind {
                 kind::JOB if is_alive => self.jobs_of_living.push(JobId(number)),
                 kind::JOB => {
@@ -404,12 +418,14 @@ impl History {
                 _ => {}
             }
         }
+        self.record_counts.insert(path.to_owned(), record_count);
         Ok(())
     }
 
     /// Forgets what a fresh run has replaced. Returns the number of records whose files are on the disk.
     fn undo_items(&mut self, path: &Path) -> io::Result<usize> {
-        let (first, boot) = records(path)?.next().unwrap_or_default();
+        // A run that is just beginning has replaced nothing.
+        let Some((first, boot)) = records(path)?.next() else { return Ok(usize::MAX) };
         let is_fresh = first != kind::RESUMED;
         let mut may_have_lost_power = boot != node::machine::id("").0;
         let mut has_all_items = false;
@@ -466,7 +482,7 @@ fn is_journal(path: &Path) -> bool {
 }
 
 fn is_copy(path: &Path) -> bool {
-    !is_journal(path) && !is_mark(path)
+    !is_journal(path) && !is_mark(path) && !path.ends_with(CLAIMS_LOCK)
 }
 
 /// Returns true for the mark of a writer.
@@ -486,11 +502,19 @@ fn entries_of(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Reads the records up to a torn end.
 fn records(path: &Path) -> io::Result<impl Iterator<Item = (u8, u128)>> {
+    records_from(path, 0)
+}
+
+/// Reads the records from a position up to a torn end.
+fn records_from(
+    path: &Path,
+    position: usize,
+) -> io::Result<impl Iterator<Item = (u8, u128)> + use<>> {
     let mut file = BufReader::new(File::open(path)?);
+    file.seek(SeekFrom::Start((position * RECORD_BYTES) as u64))?;
     Ok(std::iter::from_fn(move || {
-        let mut record = [0; 17];
+        let mut record = [0; RECORD_BYTES];
         file.read_exact(&mut record).ok()?;
         let [kind, number @ ..] = record;
         Some((kind, u128::from_le_bytes(number)))

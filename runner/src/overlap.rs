@@ -34,7 +34,8 @@ pub(crate) fn await_living_runs(journals: &Journals, flags: &Run) -> Result<Opti
     journals.await_turn(may_share_pipeline, note).map(Some)
 }
 
-/// Returns true if one of the two runs may give the other its items. They would then wait for each other.
+/// Returns true if one of the two runs may give the other its items. They would then wait for each other, so
+/// they go on together, and `journal/neighbours.rs` keeps their items apart.
 fn may_share_pipeline(other_process: &str) -> bool {
     let is_pipe = |process: &str, descriptor: u8| {
         let found = std::fs::metadata(format!("/proc/{process}/fd/{descriptor}"));

@@ -74,6 +74,12 @@ impl Cases {
 }
 
 impl Tally {
+    /// Counts a task that fails without being submitted.
+    pub(crate) fn add_refused(&mut self, label: &str, why: &str) {
+        self.task_count += 1;
+        self.failures.add(format!("{label}: {why}"));
+    }
+
     pub(crate) fn has_reached(&self, halt: Halt) -> bool {
         u64::from(halt.counts_failures) * self.failures.count
             + u64::from(halt.counts_successes) * self.done_count

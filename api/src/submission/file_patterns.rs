@@ -6,24 +6,37 @@ use node::pattern::{ALTERNATIVES, expand_braces};
 
 use crate::error::{Error, Result};
 
+const WILDCARDS: [char; 3] = ['*', '?', '['];
+
 /// Fails if there is no match.
 pub(crate) fn matches(pattern: &str) -> Result<Vec<PathBuf>> {
+    let files = any_matches(pattern)?;
+    if files.is_empty() {
+        return Err(wrong(pattern, "matches no file").with_hint(
+            "write a pattern in quotes, such as 'photos/*.png'; one that ends with / matches folders",
+        ));
+    }
+    Ok(files)
+}
+
+/// Returns true for a sound pattern of `--each-file` that has a wildcard, but no match.
+#[must_use]
+pub fn is_pattern_without_match(pattern: &str) -> bool {
+    pattern.contains(WILDCARDS) && any_matches(pattern).is_ok_and(|files| files.is_empty())
+}
+
+fn any_matches(pattern: &str) -> Result<Vec<PathBuf>> {
     let mut files = plain_matches(pattern)?;
     // Braces may also be a part of names.
     if files.is_empty() && pattern.contains('{') {
         let too_many = || wrong(pattern, &format!("has more than {ALTERNATIVES} alternatives"));
         for alternative in expand_braces(pattern).ok_or_else(too_many)? {
             let found = plain_matches(&alternative)?;
-            if found.is_empty() && !alternative.contains(['*', '?', '[']) {
+            if found.is_empty() && !alternative.contains(WILDCARDS) {
                 return Err(wrong(&alternative, "matches no file"));
             }
             files.extend(found);
         }
-    }
-    if files.is_empty() {
-        return Err(wrong(pattern, "matches no file").with_hint(
-            "write a pattern in quotes, such as 'photos/*.png'; one that ends with / matches folders",
-        ));
     }
     Ok(files)
 }
@@ -53,7 +66,7 @@ fn plain_matches(pattern: &str) -> Result<Vec<PathBuf>> {
     let mut parts = parts.peekable();
     let mut paths = vec![PathBuf::from(if whole.starts_with('/') { "/" } else { "" })];
     while let Some(part) = parts.next() {
-        if is_literal || !part.contains(['*', '?', '[']) {
+        if is_literal || !part.contains(WILDCARDS) {
             paths.iter_mut().for_each(|path| path.push(part));
         } else if part == "**" {
             let below = folders_below(&paths)?;

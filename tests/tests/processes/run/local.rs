@@ -33,8 +33,9 @@ fn items_come_from_all_sources() {
         printf 'Title\nS,N\ny,2\n' | run --dry-run --table - e {s} {n}
         seq 3 | show -n2 e -{}; seq 4 | show -Xj2 e; show -n0 e f ::: 1; run e 2>&1
         seq -f %040g 9000 | run -X echo | wc -w; show -m e | grep -c -e '-X gives'; show -C '||' e | grep -c 'empty text'
-        touch $'\xe9.doc'; run --each-file '*.doc' echo 2>&1 | od -An -tx1 -N1; show --each-file ./ e"#,
-        "e 1 a,e 1 b,e 2 a,e 2 b\ne x1,e y2\ne x1,e x2\ne list .\ne 1,e 5\ne 7 a,e 7 b\ne 'a b'\ne b\na | b\ne y 2\ne -1 -2,e -3\ne 1 2,e 3 4\ne f\n9000\n1\n1\n e9\ne .\n",
+        touch $'\xe9.doc'; run --each-file '*.doc' echo 2>&1 | od -An -tx1 -N1; show --each-file ./ e
+        run --each-file '*.none' e 2>&1 | grep -c 'no file'; run --each-file '*.none' e; run --each-file absent e || echo $?"#,
+        "e 1 a,e 1 b,e 2 a,e 2 b\ne x1,e y2\ne x1,e x2\ne list .\ne 1,e 5\ne 7 a,e 7 b\ne 'a b'\ne b\na | b\ne y 2\ne -1 -2,e -3\ne 1 2,e 3 4\ne f\n9000\n1\n1\n e9\ne .\n1\n2\n",
     );
 }
 
@@ -252,8 +253,31 @@ fn a_run_prints_more_than_its_state_folder_holds_also_to_a_slow_reader() {
         run -k -j2 --retries 1 "$slow" ::: {1..70} | wc -c
         big='yes {} | head -c 40M'; run -k --tag "$big | tr -d '\n'; echo" ::: a b | cut -c-4
         run "$big >&2; echo last >&2; false" ::: a 2>&1 | tail -n 1 | grep -o 'code 1: last'
+        run --retries 1 "test -e again && echo few || { touch again; $big; false; }" ::: a
+        find $TOP/disk -path '*/streams/*' | wc -l
         while ls -d $TOP/disk/machines/*/cluster >&2; do sleep 0.2; done"#,
-        "419430400\n367001600\na\taa\nb\tbb\ncode 1: last\n",
+        "419430400\n367001600\na\taa\nb\tbb\ncode 1: last\nfew\n0\n",
+    );
+}
+
+#[test]
+fn a_run_fails_if_the_output_that_waits_for_its_turn_fills_the_disk() {
+    if !has(Need::Root) {
+        return;
+    }
+    let site = Site::empty();
+    let _disk = SmallDisk::mount(site.home.place().join("disk"), "300m");
+    super::project::prints(
+        &site.home,
+        "",
+        r#"export REMUDA_RUN_FOLDER=$TOP/disk
+        fill='until test -e b; do sleep 0.05; done; fallocate -l $(($(df -k --output=avail ../disk | tail -1) - 20000))k ../disk/full
+            until remuda health --cluster local 2>&1 | grep -q "worker run-.*is full"; do sleep 0.2; done'
+        work="echo {}; if test {} = a && ! test -e a; then $fill; touch a; exit 1; fi; touch {}"
+        run -k -j2 --retries 1 "$work" ::: a b 2>&1 | grep -o 'no room for the output' || true
+        rm ../disk/full; run -k --resume --retries 1 "$work" ::: a b
+        while ls -d $TOP/disk/machines/*/cluster >&2; do sleep 0.2; done"#,
+        "no room for the output\na\nb\n",
     );
 }
 
@@ -266,5 +290,18 @@ fn a_resume_waits_for_a_run_that_goes_on() {
         touch go; wait; cat a b c | wc -l
         { sleep 1; run --resume dirname ::: a/b/c; } | run --resume dirname"#,
         "3\na\n",
+    );
+}
+
+#[test]
+fn runs_between_pipes_take_each_item_once() {
+    prints(
+        r#"work='echo x >>{}; until test -e go; do sleep 0.05; done; test {} != b'
+        piped() { { printf '%s\n' "${@:2}" | remuda run -j3 --resume "$work" 2>../said$1; echo $? >../code$1; } | cat; }
+        set +e; piped 1 a b & await test -e b
+        piped 2 a b c & await test -e c
+        touch go; wait; cat a b c | wc -l; cat ../code2; grep -c '[ab]: another run' ../said2
+        run --resume dirname ::: a/b/c a/b | run --resume dirname"#,
+        "3\n1\n1\n.\n",
     );
 }
