@@ -8,7 +8,7 @@ use client::internal::Code;
 use client::{Client, Lineage, Notes, content_id, local_id, output_length};
 use node::logic::numbering::Numbering;
 use node::text::first_few;
-use proto::description::{RESULT_OUTPUT, Runtime};
+use proto::description::{RESULT_OUTPUT, Runtime, name_for_get};
 use proto::ids::JobId;
 use proto::segment::{Output, OutputContent};
 use proto::status::{OutputKind, TaskState};
@@ -51,6 +51,10 @@ struct Plan {
     of_unknown_jobs: BTreeSet<PathBuf>,
     /// For each layout, the tasks that lack its outputs.
     lacking: Vec<Vec<u64>>,
+    /// Those of them whose worker has deleted the files for `--get`, because it is too old to keep them.
+    dropped: BTreeSet<u64>,
+    /// Those that have kept files for `--get`, which do not count beside the outputs of other tasks.
+    undeclared: BTreeSet<u64>,
     /// An example of what a task has in place of them.
     example: Vec<String>,
     links: Vec<String>,
@@ -144,6 +148,7 @@ impl Job {
         let leftovers = Vec::from_iter(leftovers.filter(|_| summary.retry_of.is_none()));
         save(&records);
         written?;
+        plan.refuse_dropped()?;
         let mut notes = Notes::default();
         let mut counts = plan.counts();
         if fetch.rules.iter().any(|rule| rule.scope == Scope::ForGet) {
@@ -205,6 +210,17 @@ impl Plan {
         Ok(notes)
     }
 
+    fn refuse_dropped(&self) -> Result<()> {
+        let what =
+            "done tasks have lost their files, because workers before 0.5.0 keep none for --get";
+        let Some(text) = counted(self.dropped.iter().map(u64::to_string).collect(), what) else {
+            return Ok(());
+        };
+        Err(Error::new(ErrorKind::NotFound, text).with_hint(
+            "the other files are here; upgrade those workers or add --output, and submit again with --reuse=tasks",
+        ))
+    }
+
     /// Says how many files were written.
     fn counts(&self) -> String {
         let new_count = self.wanted.len();
@@ -233,6 +249,11 @@ impl Plan {
                 counted(lacking.iter().map(u64::to_string).collect(), &what),
             );
         }
+        let what = "of those tasks have left files outside their outputs, which `remuda get job:JOB/TASK` fetches";
+        notes.push(
+            Code::Incomplete,
+            counted(self.undeclared.iter().map(u64::to_string).collect(), what),
+        );
         notes.push(
             Code::StaleFiles,
             counted(leftovers, "files are from an earlier fetch, and belong to no done task now"),
@@ -384,6 +405,13 @@ impl Fetch<'_> {
             let task = of_task.task;
             if placed.is_empty() {
                 plan.lacking[layout].push(task);
+                let mut for_get = outputs.iter().filter_map(|it| name_for_get(&it.name));
+                match self.rules[layout].scope {
+                    Scope::ForGet => plan.dropped.extend(for_get.next().is_none().then_some(task)),
+                    Scope::Declared => {
+                        plan.undeclared.extend(for_get.any(|it| !it.is_empty()).then_some(task));
+                    }
+                }
                 let all =
                     [Scope::Declared, Scope::ForGet].map(|scope| scope.select(outputs)).concat();
                 plan.example = all.iter().map(|it| name_of(it).display().to_string()).collect();

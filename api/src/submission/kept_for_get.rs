@@ -8,6 +8,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use node::shell::lines_without_comments;
+
 use crate::command::Input;
 use crate::command::{Command, Identity, Program, Start};
 use crate::flags::start_of;
@@ -45,8 +47,10 @@ fn may_overlap(output: &str, for_get: &str) -> bool {
 
 fn names_folder_of_outputs(command: &Command) -> bool {
     let names_it = |text: &[u8]| {
-        has_word(text, &["REMUDA_OUTPUTS"])
-            || command.start == Start::Scratch && has_relative_path(text)
+        lines_without_comments(&String::from_utf8_lossy(text)).map(str::as_bytes).any(|line| {
+            has_word(line, &["REMUDA_OUTPUTS"])
+                || command.start == Start::Scratch && has_relative_path(line)
+        })
     };
     command.arguments.iter().any(|word| names_it(word.as_bytes()))
         || matches!(&command.program, Program::Script(script) if names_it(script))
@@ -56,12 +60,10 @@ fn names_folder_of_outputs(command: &Command) -> bool {
 }
 
 /// Looks for the path of the folder of outputs from an empty working folder.
-fn has_relative_path(text: &[u8]) -> bool {
+fn has_relative_path(line: &[u8]) -> bool {
     // Alone, the word is mostly the name of a variable.
-    let puts_file_there =
-        |line| has_word(line, &["outputs"]) && has_word(line, &["cp", "mv", "ln"]);
-    text.windows(8).any(|part| part == b"outputs/")
-        || text.split(|byte| *byte == b'\n').any(puts_file_there)
+    let puts_file_there = has_word(line, &["outputs"]) && has_word(line, &["cp", "mv", "ln"]);
+    puts_file_there || line.windows(8).any(|part| part == b"outputs/")
 }
 
 fn has_word(text: &[u8], wanted: &[&str]) -> bool {

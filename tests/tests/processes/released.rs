@@ -253,6 +253,7 @@ fn reuse_repeats_the_tasks_whose_released_worker_has_dropped_their_files() {
     lab.site.stop("worker-old", Signal::TERM);
     lab.site.restart("worker-1");
     lab.site.ok("touch go; remuda retry --failed --wait j; rm runs");
+    lab.site.says("remuda get job:j --as out/", 1, "1 done tasks have lost their files");
     lab.site.prints(
         &format!("for it in 1 2; do {again} >&2; done; cat runs; ls -A out"),
         "1\n1.j\n2.j\n",

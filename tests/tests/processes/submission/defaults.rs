@@ -51,8 +51,9 @@ fn get_keeps_the_files_that_it_names() {
 fn get_keeps_the_hidden_files_of_its_folders_and_those_that_it_names() {
     cluster("auto").prints(
         r#"remuda submit --get 'all/{task}/' -- sh -c 'mkdir r .cache; touch r/x r/.zarray .zgroup .cache/a' >&2
-        remuda submit --get 'one/.{task}.txt' -- touch .0.txt >&2; find all one -type f | LC_ALL=C sort"#,
-        "all/0/.zgroup\nall/0/r/.zarray\nall/0/r/x\none/.0.txt\n",
+        remuda submit --get 'one/.{task}.txt' -- touch .0.txt >&2
+        remuda submit --param s=.e --get 'one/{s}.txt' -- sh -c 'touch {s}.txt # not in outputs/' >&2; find all one -type f | LC_ALL=C sort"#,
+        "all/0/.zgroup\nall/0/r/.zarray\nall/0/r/x\none/.0.txt\none/.e.txt\n",
     );
 }
 
@@ -123,6 +124,15 @@ fn get_reuses_a_task_that_has_left_no_file() {
             { get; get; } | uniq | wc -l; find $unit -mindepth 2
         done"#,
         "1\njob/2/a\n1\nrows/2/a\n");
+}
+
+#[test]
+fn get_names_the_files_that_do_not_count_beside_the_outputs_of_a_repair() {
+    cluster("auto").says(
+        r#"remuda submit --name repaired --array 1-2 --get 'o/{index}.out' -- sh -c 'touch {index}.out; test {index} = 1' || :
+        remuda retry repaired --failed --wait -- sh -c 'touch $REMUDA_OUTPUTS/{index}.out'
+        remuda get job:repaired --as 'all/{index}.out'"#,
+        0, "1 of those tasks have left files outside their outputs");
 }
 
 #[test]
