@@ -105,6 +105,4 @@ pub use crate::requests::transaction::Transaction;
 pub use crate::requests::transfer::{Stored, Transferred, Upload};
 pub use crate::submission::CheckedCommand;
 #[doc(hidden)]
-pub use crate::{
-    error::Detail, front_end::FrontEnd, submission::Flow, submission::is_pattern_without_match,
-};
+pub use crate::{error::Detail, front_end::FrontEnd, submission::Flow, submission::files_like};

@@ -28,7 +28,7 @@ mod shell_notes;
 mod store;
 
 pub(crate) use self::dependencies::Needed;
-pub use self::file_patterns::is_pattern_without_match;
+pub use self::file_patterns::files_like;
 pub(crate) use self::file_patterns::matches as matching_files;
 pub use self::flow::Flow;
 pub(crate) use self::inputs::{Cell, PendingSource};

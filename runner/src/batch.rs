@@ -7,7 +7,7 @@ use client::TaskList;
 use proto::mirror::{PARTIAL_FOLDERS_COLUMN, column_of};
 use remuda::Command;
 
-use crate::tasks::Task;
+use crate::tasks::{INDEX_VARIABLE, Task};
 use crate::template::{for_bash, line_of};
 
 /// The first column, by which people know a task.
@@ -32,7 +32,8 @@ pub(crate) fn command_of(tasks: &mut [Task]) -> remuda::Result<Command> {
     }
     // A job counts without gaps. After `--resume`, each task needs a further program to set its number.
     let with_variable = |task: &Task| {
-        let mut words = vec![b"env".to_vec(), format!("REMUDA_INDEX={}", task.index).into_bytes()];
+        let mut words =
+            vec![b"env".to_vec(), format!("{INDEX_VARIABLE}={}", task.index).into_bytes()];
         // `env` would take such a program for a variable.
         if task.words[0].contains(&b'=') {
             words.extend([b"nice".to_vec(), b"-n0".to_vec()]);

@@ -33,6 +33,14 @@ impl Code {
         self.lines().flat_map(move |line| line.split(is_break)).filter(|word| !word.is_empty())
     }
 
+    /// Returns the words that a search of the `PATH` may turn into programs.
+    pub(crate) fn program_names(&self) -> impl Iterator<Item = &str> {
+        let first_line = self.text.strip_prefix("#!/usr/bin/env ").and_then(|it| it.lines().next());
+        let of_shell = self.words().filter(|_| self.is_of_shell || self.path.is_none());
+        let names = first_line.into_iter().flat_map(str::split_whitespace).chain(of_shell);
+        names.filter(|name| !name.contains('/'))
+    }
+
     pub(crate) fn copies_current_folder(&self) -> bool {
         let copies = |command: &str| {
             let command = Code::typed(command.as_bytes(), true);
@@ -46,7 +54,7 @@ impl Code {
         self.lines().flat_map(|line| line.split([';', '|', '&'])).any(copies)
     }
 
-    /// Returns true if it may copy or pack a folder as a whole.
+    /// Returns true if it may copy, pack or list a folder as a whole.
     pub(crate) fn copies_folders(&self) -> bool {
         let copies = |line: &str| {
             let words = Vec::from_iter(
@@ -57,6 +65,7 @@ impl Code {
                 pair[0] == "tar" && pair[1].trim_start_matches('-').starts_with(['x', 't'])
             });
             ["copytree", "make_archive", "rsync", "tarfile"].into_iter().any(has)
+                || self.is_of_shell && has("find") && !has("-name") && !has("-iname")
                 || has("tar") && (!unpacks || line.matches("tar ").count() > 1)
                 || (has("cp") || has("zip")) && is_recursive(&words)
         };

@@ -53,6 +53,7 @@ pub(crate) struct EventLoop<'a> {
     neighbours: Option<Neighbours>,
     /// True if a run without `--resume` would repeat the further items.
     is_behind_fresh_run: bool,
+    has_awaited_neighbours: bool,
     clock: Clock,
     stop: Stop,
     upload_watch: UploadWatch,
@@ -133,6 +134,7 @@ impl<'a> EventLoop<'a> {
             journal,
             neighbours: None,
             is_behind_fresh_run: false,
+            has_awaited_neighbours: false,
             clock,
             stop,
             upload_watch,
@@ -211,26 +213,27 @@ impl<'a> EventLoop<'a> {
         let mut workers =
             self.flags.line_buffer.then(|| cluster.client().workers()).transpose().or_fail()?;
         if self.flags.resume {
-            let mut neighbours = Neighbours::of(journals, &self.journal);
-            tasks.history = journals.read()?;
-            if !tasks.history.open_jobs.is_empty() {
-                // Only the items show the place of an adopted task among those that run again.
-                self.has_gap = self.flags.keep_order && !self.site.is_local();
-                self.adopt(std::mem::take(&mut tasks.history))?;
-                while !self.jobs.is_empty() {
-                    self.attend(workers.as_mut())?;
-                }
-                self.has_gap = false;
-                tasks.history = journals.read()?;
-                self.site.select_again()?;
-            }
-            neighbours.begin_after(&tasks.history);
-            self.neighbours = Some(neighbours);
-            self.check_held(&mut tasks.history)?;
-            // The user decides about their files. Another attempt would write over them.
-            self.unfetched.drain(..).for_each(|key| tasks.history.add_done(key));
+            tasks.history = self.catch_up(journals, workers.as_mut())?;
         }
         let mut intake = Intake::start(tasks, has_pipe);
+        loop {
+            self.run_intake(&mut intake, has_pipe, workers.as_mut())?;
+            intake.failure.take().map_or(Ok(()), Err)?;
+            let returned = self.await_neighbours()?;
+            let Some(mut tasks) = intake.source.filter(|_| !returned.is_empty()) else {
+                return Ok(());
+            };
+            tasks.returned = returned.into();
+            intake = Intake::start(tasks, false);
+        }
+    }
+
+    fn run_intake(
+        &mut self,
+        intake: &mut Intake,
+        has_pipe: bool,
+        mut workers: Option<&mut client::Workers<'_>>,
+    ) -> Result<(), Failure> {
         while !intake.is_exhausted() && !self.is_stopping() {
             let count_before = intake.len();
             intake.receive(if self.jobs.is_empty() { PAUSE } else { Duration::ZERO });
@@ -238,7 +241,7 @@ impl<'a> EventLoop<'a> {
                 self.site.expect_changes();
             }
             self.site.recount_slots(self.clock.now());
-            let batch = intake.take(self.room(&intake));
+            let batch = intake.take(self.room(intake));
             self.site.expect_items(intake.has_unread_items());
             match self.flags.halt {
                 // The end of a job is known at once, and that of one of its tasks within two seconds.
@@ -249,12 +252,19 @@ impl<'a> EventLoop<'a> {
             if intake.is_exhausted() && intake.failure.is_none() {
                 self.journal.end_items()?;
             }
-            self.attend(workers.as_mut())?;
+            self.attend(workers.as_deref_mut())?;
         }
+        self.finish_jobs(workers)
+    }
+
+    fn finish_jobs(
+        &mut self,
+        mut workers: Option<&mut client::Workers<'_>>,
+    ) -> Result<(), Failure> {
         while !self.jobs.is_empty() {
-            self.attend(workers.as_mut())?;
+            self.attend(workers.as_deref_mut())?;
         }
-        intake.failure.map_or_else(|| self.await_neighbours(), Err)
+        Ok(())
     }
 
     /// Returns true if no further task may start. Somebody else may have cancelled a job.
@@ -427,7 +437,9 @@ impl<'a> EventLoop<'a> {
             let job = self.site.cluster.job_with_id(job.to_uuid());
             output::notes(Code::Overlap, job.await_cancelled()?);
         }
-        if !open.has_unwritten_files {
+        if open.has_unwritten_files {
+            self.journal.give_up_job(job)?;
+        } else {
             self.journal.close_job(job)?;
             self.closed_jobs.extend((!open.has_failures && !self.has_gap).then_some(job));
         }

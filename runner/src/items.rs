@@ -2,10 +2,11 @@
 //!
 //! The first source is read as its items arrive. The others are held in memory, and change faster.
 
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::io::IsTerminal;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use client::internal::Code;
 use client::{JobTasks, LinesFrom};
@@ -148,8 +149,8 @@ impl Sources {
             self.name_last(&[("line", Part::Whole)]);
         }
         if !flags.each_file.is_empty() {
-            let files = files_like(&flags.each_file)?.into_iter().flat_map(rows_of);
-            self.add_values(files.filter_map(|mut row| row.pop().map(Ok)));
+            let files = files_like(&flags.each_file)?;
+            self.add_values(files.into_iter().map(|file| Ok(file.into_os_string().into_vec())));
             self.name_last(&[
                 ("file", Part::Whole),
                 ("path", Part::Whole),
@@ -314,19 +315,15 @@ fn separator(text: &str) -> Result<Regex, Failure> {
 }
 
 /// Returns the tasks that `remuda submit` would make.
-/// Returns `None` if nothing matches. That is no error here, because earlier runs may have used up the files.
-fn files_like(patterns: &[String]) -> remuda::Result<Option<JobTasks>> {
-    let mut command = Command::new("true");
-    let mut has_match = false;
+/// A pattern without a match is no error here, because earlier runs may have used up its files.
+fn files_like(patterns: &[String]) -> remuda::Result<BTreeSet<PathBuf>> {
+    let mut all = BTreeSet::new();
     for pattern in patterns {
-        if remuda::is_pattern_without_match(pattern) {
-            output::note(Code::FilePattern, &format!("--each-file {pattern:?} matches no file"));
-        } else {
-            command.each_file(pattern);
-            has_match = true;
-        }
+        let (files, note) = remuda::files_like(pattern)?;
+        output::notes(Code::FilePattern, note);
+        all.extend(files.iter().map(|file| PathBuf::from_iter(file.components())));
     }
-    has_match.then(|| tasks_of(command.arg("{path}"))).transpose()
+    Ok(all)
 }
 
 fn tasks_of(command: &mut Command) -> remuda::Result<JobTasks> {

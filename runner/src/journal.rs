@@ -58,6 +58,12 @@ mod kind {
     pub(super) const ALONG: u8 = b'L';
     /// A job from which nothing is left to fetch.
     pub(super) const CLOSED: u8 = b'C';
+    /// An open job of an ended run that this one takes over.
+    pub(super) const ADOPTED: u8 = b'U';
+    /// An open job that this run leaves to a later one.
+    pub(super) const GIVEN_UP: u8 = b'G';
+    /// The key of a held task that this run is going to print.
+    pub(super) const TO_PRINT: u8 = b'W';
     pub(super) const ALL_SUBMITTED: u8 = b'A';
     pub(super) const TICK: u8 = b'K';
     pub(super) const END: u8 = b'E';
@@ -84,7 +90,9 @@ pub(crate) struct History {
     held: HashMap<Key, Vec<HeldTask>>,
     /// The jobs whose results may not have been fetched, with the keys of each task.
     pub(crate) open_jobs: BTreeMap<JobId, Vec<Vec<Key>>>,
-    /// The same with their journals, and also those whose items a fresh run has made undone.
+    /// Those that a living run has taken over. They are not among the open ones.
+    adopted_jobs: BTreeMap<JobId, Vec<Vec<Key>>>,
+    /// The open ones with their journals, and also those whose items a fresh run has made undone.
     unclosed_jobs: BTreeMap<JobId, PathBuf>,
     /// The jobs of the ended runs, in the order of their items.
     pub(crate) job_order: Vec<JobId>,
@@ -107,6 +115,11 @@ impl Key {
         Key::from_number(
             Digest::of(BlockKind::Content, &Vec::from_iter(texts).join(&0)).file_id().0,
         )
+    }
+
+    /// Returns the key of the same items at one place of their list.
+    pub(crate) fn at(self, place: u64) -> Key {
+        Key::of([&self.0[..], &place.to_le_bytes()].into_iter())
     }
 
     fn from_number(number: u128) -> Key {
@@ -149,33 +162,6 @@ impl Journals {
             .add(if is_resumed { kind::RESUMED } else { kind::FRESH }, node::machine::id("").0)?;
         journal.flush()?;
         Ok(journal)
-    }
-
-    /// Returns once no other run of this command goes on. Others that wait for the same stay behind the
-    /// returned lock. `is_ignored` gets the process ID of a run, and `before_wait` is called if that takes time.
-    pub(crate) fn await_turn(
-        &self,
-        is_ignored: impl Fn(&str) -> bool,
-        before_wait: impl FnOnce(),
-    ) -> Result<File, Failure> {
-        let wait = || -> io::Result<File> {
-            DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
-            // A folder takes a lock too, and a file there would need a meaning.
-            let turn = File::open(&self.0)?;
-            let is_awaited =
-                |path: &PathBuf| is_alive(path) && !process_of(path).is_some_and(&is_ignored);
-            let mut before_wait = Some(before_wait);
-            loop {
-                // NFS locks only what is open for writing. The journals still hold this run back.
-                let _ = turn.lock();
-                let Some(journal) = self.paths().find(is_awaited) else { return Ok(turn) };
-                // That run may need another one to begin, which does not wait for it.
-                let _ = turn.unlock();
-                before_wait.take().into_iter().for_each(|call| call());
-                File::open(journal)?.lock_shared()?;
-            }
-        };
-        wait().context(|| format!("use {}", self.0.display()))
     }
 
     pub(crate) fn read(&self) -> Result<History, Failure> {
@@ -240,6 +226,14 @@ impl Journal {
         self.flush()
     }
 
+    pub(crate) fn add_to_print<'a>(
+        &mut self,
+        mut keys: impl Iterator<Item = &'a Key>,
+    ) -> Result<(), Failure> {
+        keys.try_for_each(|key| self.add(kind::TO_PRINT, key.number()))?;
+        self.flush()
+    }
+
     pub(crate) fn add_done(&mut self, keys: &[Key]) -> Result<(), Failure> {
         keys.iter().try_for_each(|key| self.add(kind::DONE, key.number()))
     }
@@ -282,6 +276,16 @@ impl Journal {
 
     pub(crate) fn close_job(&mut self, job: JobId) -> Result<(), Failure> {
         self.add(kind::CLOSED, job.0)
+    }
+
+    pub(crate) fn adopt_job(&mut self, job: JobId) -> Result<(), Failure> {
+        self.add(kind::ADOPTED, job.0)?;
+        self.flush()
+    }
+
+    pub(crate) fn give_up_job(&mut self, job: JobId) -> Result<(), Failure> {
+        self.add(kind::GIVEN_UP, job.0)?;
+        self.flush()
     }
 
     pub(crate) fn end_items(&mut self) -> Result<(), Failure> {
@@ -378,6 +382,10 @@ impl History {
             record_count += 1;
             match kind {
                 kind::JOB if is_alive => self.jobs_of_living.push(JobId(number)),
+                kind::ADOPTED if is_alive => {
+                    self.jobs_of_living.push(JobId(number));
+                    self.adopted_jobs.extend(self.open_jobs.remove_entry(&JobId(number)));
+                }
                 kind::JOB => {
                     job = JobId(number);
                     self.job_order.push(job);
@@ -471,10 +479,6 @@ fn folder_of_all() -> PathBuf {
 
 fn is_alive(journal: &Path) -> bool {
     File::open(journal).is_ok_and(|file| file.try_lock_shared().is_err())
-}
-
-fn process_of(journal: &Path) -> Option<&str> {
-    journal.file_name()?.to_str()?.rsplit('-').next()
 }
 
 fn is_journal(path: &Path) -> bool {

@@ -27,6 +27,7 @@ mod named;
 mod other_flags;
 mod overlap;
 mod partial_folders;
+mod path_texts;
 mod paths;
 mod patterns;
 mod placeholder;

@@ -1,8 +1,6 @@
-//! Holds a run back while another run of the same command, or a killed one, has tasks that write to the same files.
+//! Holds a run back while a killed run of the same command has tasks that write to the same files.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::os::unix::fs::FileTypeExt;
 use std::time::Duration;
 
 use client::find::ClusterLookup;
@@ -19,31 +17,9 @@ use terminal::output;
 use crate::flags::Run;
 use crate::journal::Journals;
 use crate::journal::writers::Writer;
-use crate::site::{cluster_name, is_nested};
+use crate::site::cluster_name;
 
 const WORKER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Lets `--resume` wait for the other runs of its command, whose tasks it would otherwise repeat. Keep the
-/// result until the run has its own journal.
-pub(crate) fn await_living_runs(journals: &Journals, flags: &Run) -> Result<Option<File>, Failure> {
-    // A run inside a task could wait for its own parent.
-    if !flags.resume || is_nested() {
-        return Ok(None);
-    }
-    let note = || output::note(Code::Continues, "waiting for another run of this command to end");
-    journals.await_turn(may_share_pipeline, note).map(Some)
-}
-
-/// Returns true if one of the two runs may give the other its items. They would then wait for each other, so
-/// they go on together, and `journal/neighbours.rs` keeps their items apart.
-fn may_share_pipeline(other_process: &str) -> bool {
-    let is_pipe = |process: &str, descriptor: u8| {
-        let found = std::fs::metadata(format!("/proc/{process}/fd/{descriptor}"));
-        found.is_ok_and(|found| found.file_type().is_fifo())
-    };
-    let may_feed = |writer, reader| is_pipe(writer, 1) && is_pipe(reader, 0);
-    may_feed("self", other_process) || may_feed(other_process, "self")
-}
 
 /// It must come before the run's own journal, so that Ctrl-C leaves all to `--resume`.
 pub(crate) fn await_earlier_tasks(journals: &Journals, flags: &Run) -> Result<(), Failure> {

@@ -1,10 +1,14 @@
 //! Finds out whether a worker would start the same program as the user's shell.
 
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use client::internal::Code;
+use rustix::fs::{Access, access};
 use terminal::failure::Failure;
+use terminal::output;
 
 use crate::flags::Run;
 use crate::scripts::CommandCode;
@@ -60,6 +64,38 @@ pub(crate) fn hint_for_unknown(flags: &Run) -> Option<String> {
         || std::env::split_paths(&path).any(|folder| folder.join(&name).is_file());
     (!is_known)
         .then(|| format!("if {name} is a function of your shell, `export -f {name}` comes first"))
+}
+
+/// Says so if this shell finds a program of the command in its venv or in the current folder. A worker has
+/// another one with that name.
+pub(crate) fn note_own(
+    flags: &Run,
+    folder: &Path,
+    command: &CommandCode,
+    variables: &[(String, OsString)],
+) {
+    let has_own_path = flags.image.is_some()
+        || flags.conda.is_some()
+        || variables.iter().any(|(name, _)| name == "PATH");
+    let Some(path) = std::env::var_os("PATH").filter(|_| !has_own_path) else { return };
+    let environments = ["VIRTUAL_ENV", "CONDA_PREFIX"].into_iter().filter_map(std::env::var_os);
+    let mut own = Vec::from_iter(environments.filter(|it| !it.is_empty()).map(PathBuf::from));
+    own.push(folder.to_owned());
+    let mut names = BTreeSet::from_iter(command.all().flat_map(|code| code.program_names()));
+    names.remove("remuda");
+    let note = names.into_iter().find_map(|name| {
+        let mut files = std::env::split_paths(&path).map(|folder| folder.join(name));
+        let file = files.find(|file| file.is_file() && access(file, Access::EXEC_OK).is_ok())?;
+        let is_own = file.is_relative() || own.iter().any(|folder| file.starts_with(folder));
+        is_own.then(|| {
+            format!(
+                "{name} is {} in this shell, but tasks get that of their worker: name the program by its \
+                 path, or give --env PATH",
+                file.display()
+            )
+        })
+    });
+    output::notes(Code::OtherProgram, note);
 }
 
 fn is_bare_script(file: &Path) -> bool {

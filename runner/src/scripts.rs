@@ -22,6 +22,9 @@ const SCRIPTS: usize = 256;
 /// Those of scripts, and of the settings that may name their files.
 const ENDINGS: &str = "R awk cfg ini jl js json lua php pl py rb sh toml yaml yml";
 
+/// The files that `make` reads by itself. Their recipes are a shell's text.
+const MAKEFILES: [&str; 3] = ["GNUmakefile", "Makefile", "makefile"];
+
 /// Returns the text of a file, if it may be a script in any language.
 pub(crate) fn text_of(path: &Path) -> Option<String> {
     path.metadata().ok().filter(|it| it.is_file() && it.len() <= SCRIPT_BYTES)?;
@@ -38,7 +41,7 @@ fn looks_like_shell(path: &Path, text: &str) -> bool {
     has_shell_line || path.extension().is_some_and(|it| it == "sh")
 }
 
-/// A command, and the code that it calls. That is read once, and only for a run on a cluster.
+/// A command, and the code that it calls. That is read once.
 pub(crate) struct CommandCode {
     typed: Vec<Code>,
     words: Vec<Vec<u8>>,
@@ -147,6 +150,9 @@ impl Code {
                 paths.extend([".py", "/__init__.py", "/__main__.py"].map(|it| module.clone() + it));
             }
         }
+        if self.is_of_shell && words.contains(&"make") {
+            paths.extend(MAKEFILES.map(str::to_owned));
+        }
         if self.is_of_shell && self.path.is_some() {
             paths.extend(words.iter().map(|word| without_computed_folder(word).to_owned()));
         }
@@ -156,7 +162,9 @@ impl Code {
     }
 
     fn call_of(&self, path: PathBuf) -> Call {
-        let mut call = Call { path, is_given_to_shell: false, is_sourced: false };
+        let is_makefile = MAKEFILES.iter().any(|name| path.ends_with(name));
+        let is_given_to_shell = is_makefile && self.words().any(|word| word == "make");
+        let mut call = Call { path, is_given_to_shell, is_sourced: false };
         for command in self.lines().flat_map(|line| line.split([';', '|', '&'])) {
             let mut words = command.split_whitespace().filter(|word| !word.starts_with('-'));
             let is_reader = |word: &&str| shell::is_shell(word) || [".", "source"].contains(word);

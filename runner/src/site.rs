@@ -161,7 +161,20 @@ pub(crate) fn check_for_cluster(
     }
     let check = CodeCheck::new(flags, folder, &variables);
     check.of_command(code)?;
-    check.of_variables(&variables)
+    check.of_variables(&variables)?;
+    program::note_own(flags, folder, code, &variables);
+    Ok(())
+}
+
+/// Waits for private servers that stall. At this point, a signal still ends the run at once.
+fn await_answer(cluster: &Cluster) -> Result<(), Failure> {
+    const SILENT_TIME: std::time::Duration = std::time::Duration::from_secs(20);
+    if count_slots(&cluster.with_timeout(SILENT_TIME)).is_err() {
+        let text = "waiting for the private servers, which do not answer";
+        terminal::output::note(client::internal::Code::Waiting, text);
+        count_slots(cluster)?;
+    }
+    Ok(())
 }
 
 fn count_slots(cluster: &Cluster) -> Result<usize, Failure> {
@@ -202,6 +215,8 @@ impl<'a> Site<'a> {
         };
         let slot_count = OwnWorker::fitting_slot_count(most_tasks.unwrap_or(core_count()));
         let servers = Servers::join()?;
+        let cluster = Cluster::at(servers.addresses.clone())?.with_timeout(LOCAL_TIMEOUT);
+        await_answer(&cluster)?;
         let worker =
             OwnWorker::start(&servers, &run_name, [].into(), slot_count, cpu_milli, inherited)?;
         limits.resource(format!("{LOCAL_RUN_LABEL}{run_name}"), 1);
@@ -209,7 +224,7 @@ impl<'a> Site<'a> {
             flags,
             code,
             folder: folder.to_owned(),
-            cluster: Cluster::at(servers.addresses.clone())?.with_timeout(LOCAL_TIMEOUT),
+            cluster,
             slot_count: slot_count as usize,
             recount_due: None,
             limits,

@@ -11,9 +11,9 @@ use crate::journal::Journals;
 use crate::placeholder::Field;
 use crate::scripts::CommandCode;
 use crate::site::{Site, check_for_cluster, has_mirror};
-use crate::tasks::{Naming, Tasks};
+use crate::tasks::{INDEX_VARIABLE, Naming, Tasks};
 use crate::template::{Surroundings, Template, line_of};
-use crate::{flow, functions, overlap, printer, program};
+use crate::{flow, functions, overlap, path_texts, printer, program};
 
 /// Runs `remuda run`.
 pub fn run(flags: &Run) -> Result<(), Failure> {
@@ -30,16 +30,15 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     // A mirror's tasks get their absolute items in another spelling.
     let has_mirror = has_mirror(flags);
     let code = CommandCode::of(&typed);
-    let changes_folder =
-        has_mirror && code.shell_texts().any(|text| node::shell::changes_folder(text.as_bytes()));
-    let mut template = template_of(flags, &typed, &sources, grouping, changes_folder)?;
+    let template_of = |sources: &Sources| template_of(flags, &code, sources, grouping, has_mirror);
+    let mut template = template_of(&sources)?;
     // Beside the names of columns, `{}` can only mean the lines of a pipe.
     if sources.has_only_columns()
         && template.uses(|field| field == Field::All)
         && template.uses(|field| matches!(field, Field::Named(_)))
     {
         sources.add_stdin_to_columns()?;
-        template = template_of(flags, &typed, &sources, grouping, changes_folder)?;
+        template = template_of(&sources)?;
     }
     if !matches!(grouping, Grouping::Count(0 | 1)) && !flags.param.is_empty() && sources.count() > 1
     {
@@ -49,6 +48,9 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     check_for_cluster(flags, &code, &folder)?;
     let has_pipe = sources.has_pipe;
     let mut tasks = Tasks::new(sources.combine()?, template, grouping);
+    tasks.uses_index =
+        flags.array.is_none() && code.all().any(|code| code.text.contains(INDEX_VARIABLE));
+    tasks.keeps_groups = flags.resume;
     let journals = Journals::of(&folder, &typed);
     if flags.dry_run {
         tasks.slot_count = flags.jobs.map_or(tasks.slot_count, |count| count as usize);
@@ -59,7 +61,6 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
         return print_commands(tasks);
     }
     open_folder::close_left();
-    let turn = overlap::await_living_runs(&journals, flags)?;
     overlap::await_earlier_tasks(&journals, flags)?;
     let site = Site::open(flags, &code, &folder)?;
     tasks.slot_count = site.slot_count;
@@ -68,25 +69,27 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     tasks.naming = site.naming();
     tasks.code_check = site.check_for_items();
     let journal = journals.begin(flags.resume)?;
-    drop(turn);
     site.writer().iter().try_for_each(|writer| journal.add_writer(writer))?;
     EventLoop::new(flags, site, journal)?.run(tasks, has_pipe, &journals)
 }
 
 fn template_of(
     flags: &Run,
-    typed: &[Vec<u8>],
+    code: &CommandCode,
     sources: &Sources,
     grouping: Grouping,
-    changes_folder: bool,
+    has_mirror: bool,
 ) -> Result<Template, Failure> {
+    let typed = items::command_of(flags);
+    let is_in_mirror = |test: fn(&str) -> bool| has_mirror && code.shell_texts().any(test);
     let around = Surroundings {
         offer: &sources.offer(grouping),
         has_groups: grouping != Grouping::Count(1),
         needs_shell: typed.first().is_some_and(|word| program::needs_shell(word, flags)),
-        changes_folder,
+        changes_folder: is_in_mirror(|text| node::shell::changes_folder(text.as_bytes())),
+        uses_argument_as_text: is_in_mirror(path_texts::uses_argument_as_text),
     };
-    Template::parse(typed, &around)
+    Template::parse(&typed, &around)
 }
 
 fn print_commands(tasks: Tasks) -> Result<(), Failure> {

@@ -1,6 +1,6 @@
 //! Groups items into tasks, leaves out those that are done, and fills in their commands.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,8 +34,19 @@ const FILLED_BYTES: usize = COMMAND_BYTES - 4_096;
 /// The most commands whose items `-X` holds back, to share them evenly.
 const HELD_COMMANDS: usize = 8;
 
+pub(crate) const INDEX_VARIABLE: &str = "REMUDA_INDEX";
+
+/// The items of a task, and its number.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Group {
+    pub(crate) number: u64,
+    pub(crate) items: Vec<Item>,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Task {
+    /// What it was made of, if it may have to be made again.
+    pub(crate) group: Group,
     /// Its items, for people.
     pub(crate) label: Vec<u8>,
     /// Its `$REMUDA_INDEX`.
@@ -79,6 +90,11 @@ pub(crate) struct Tasks {
     pub(crate) naming: Option<Naming>,
     /// True if the first value of an item is a number of `--array`, which scripts read as a variable.
     pub(crate) has_array: bool,
+    /// True if the command reads [`INDEX_VARIABLE`], so that an item at another place is another task.
+    pub(crate) uses_index: bool,
+    /// True if a task may be left to another run, and come back by `returned`.
+    pub(crate) keeps_groups: bool,
+    pub(crate) returned: VecDeque<Group>,
     /// True if this process has exported functions, which the workers lack.
     pub(crate) sends_functions: bool,
     /// Set if the items are commands or scripts that run on a cluster.
@@ -93,6 +109,32 @@ pub(crate) struct Tasks {
     last_folders: BTreeSet<PathBuf>,
     task_count: u64,
     has_warned: bool,
+}
+
+impl Group {
+    pub(crate) fn label(&self) -> Vec<u8> {
+        Vec::from_iter(self.items.iter().flat_map(Item::all)).join(&b' ')
+    }
+
+    /// Returns a part for each key. A task has one key, or one for each item.
+    pub(crate) fn split(self, key_count: usize) -> Vec<Group> {
+        if key_count == 1 {
+            return vec![self];
+        }
+        self.items
+            .into_iter()
+            .map(|item| Group { number: self.number, items: vec![item] })
+            .collect()
+    }
+
+    /// Puts the parts of each task together, in the order of the tasks.
+    pub(crate) fn joined(parts: Vec<Group>) -> Vec<Group> {
+        let mut by_number = BTreeMap::<u64, Vec<Item>>::new();
+        for part in parts {
+            by_number.entry(part.number).or_default().extend(part.items);
+        }
+        by_number.into_iter().map(|(number, items)| Group { number, items }).collect()
+    }
 }
 
 impl Task {
@@ -116,6 +158,9 @@ impl Tasks {
             slot_count: launch::dev::core_count() as usize,
             naming: None,
             has_array: false,
+            uses_index: false,
+            keeps_groups: false,
+            returned: VecDeque::new(),
             sends_functions: false,
             code_check: None,
             items: items.fuse(),
@@ -129,6 +174,11 @@ impl Tasks {
     }
 
     fn next_task(&mut self) -> Result<Option<Task>, Failure> {
+        if let Some(Group { number, mut items }) = self.returned.pop_front() {
+            self.task_count = number;
+            let keys = self.undone_keys(&mut items);
+            return Ok(Some(self.task_of(items, keys)));
+        }
         loop {
             let mut items: Vec<Item> = match self.grouping {
                 Grouping::Count(count) => {
@@ -156,6 +206,7 @@ impl Tasks {
         // Another run may group these items in another way.
         if self.grouping == Grouping::Fill
             && !self.template.uses(|field| field == Field::TaskNumber)
+            && !self.uses_index
         {
             let mut keys = Vec::new();
             items.retain(|item| {
@@ -166,16 +217,20 @@ impl Tasks {
             });
             return keys;
         }
-        Vec::from_iter(
-            Some(self.template.key_of(items, self.task_count))
-                .filter(|key| !self.history.take(*key)),
-        )
+        let key = self.template.key_of(items, self.task_count);
+        let key = if self.uses_index { key.at(self.task_count) } else { key };
+        Vec::from_iter((!self.history.take(key)).then_some(key))
     }
 
-    fn task_of(&mut self, mut items: Vec<Item>, keys: Vec<Key>) -> Task {
-        let label = Vec::from_iter(items.iter().flat_map(Item::all)).join(&b' ');
+    fn task_of(&mut self, items: Vec<Item>, keys: Vec<Key>) -> Task {
+        let group = Group { number: self.task_count, items };
         let held = self.history.take_held(&keys);
-        let mut task = Task { label, index: self.task_count - 1, keys, held, ..Task::default() };
+        let mut task =
+            Task { label: group.label(), index: group.number - 1, keys, held, ..Task::default() };
+        if self.keeps_groups {
+            task.group = group.clone();
+        }
+        let mut items = group.items;
         if task.held.is_some() {
             return task;
         }

@@ -5,8 +5,8 @@ use std::ops::Range;
 use node::shell::{self, Place, Quoting, Reader, is_of_name};
 use terminal::failure::Failure;
 
-use crate::habits;
 use crate::placeholder::{Field, Item, Offer, Placeholder};
+use crate::{habits, path_texts};
 
 /// The commands of bash that are no programs.
 pub(crate) const BUILT_IN: [&str; 14] = [
@@ -63,6 +63,8 @@ struct Slot {
     follows_name: bool,
     /// True if the shell may compute with the value.
     meets_arithmetic: bool,
+    /// True if the command cuts the value apart or compares it.
+    is_used_as_text: bool,
 }
 
 /// What the meaning of a command depends on.
@@ -74,6 +76,8 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) needs_shell: bool,
     /// True if the command may use an item in another folder of a mirror than the current one.
     pub(crate) changes_folder: bool,
+    /// True if a script or function of the command cuts its first argument apart, or compares it.
+    pub(crate) uses_argument_as_text: bool,
 }
 
 /// The command of one task.
@@ -133,12 +137,15 @@ impl Template {
         let of = |words, form| Template { words, form, has_groups, changes_folder };
         match typed {
             [] => return Ok(of(vec![Word::argument(b"{}", around)?], Form::Text)),
-            [text] => return Ok(of(vec![Word::code(text, around)?], Form::Text)),
+            [text] => {
+                let word = Word::code(text, around)?.with_uses_as_text(typed, 0, around);
+                return Ok(of(vec![word], Form::Text));
+            }
             _ => habits::refuse_operators(typed)?,
         }
         let mut words = Vec::new();
         for (position, text) in typed.iter().enumerate() {
-            words.push(match shell::reader_of(text, &typed[..position]) {
+            let word = match shell::reader_of(text, &typed[..position]) {
                 Some(Reader::Other(name)) => {
                     let place_after =
                         |open: &[u8]| Place::in_code_of(name.clone(), &typed[..position], open);
@@ -153,7 +160,8 @@ impl Template {
                     Word::code(text, around)?
                 }
                 _ => Word::argument(text, around)?,
-            });
+            };
+            words.push(word.with_uses_as_text(typed, position, around));
         }
         let program = &typed[0];
         let is_installed = shell::is_plain(program)
@@ -270,6 +278,28 @@ impl Word {
         chunks.push(Chunk::of(text, start..text.len(), &slots));
         Ok(Word::Code(chunks))
     }
+
+    /// Takes the word at this position of the command.
+    fn with_uses_as_text(
+        mut self,
+        typed: &[Vec<u8>],
+        position: usize,
+        around: &Surroundings<'_>,
+    ) -> Word {
+        let (earlier, chunks) = match &mut self {
+            Word::Argument(chunk) => (&typed[..position], std::slice::from_mut(chunk)),
+            Word::Code(chunks) => (&[][..], &mut chunks[..]),
+        };
+        let text = &typed[position];
+        for piece in chunks.iter_mut().flat_map(|chunk| &mut chunk.0) {
+            let Piece::Value(slot) = piece else { continue };
+            let before = [earlier, &[text[..slot.range.start].to_vec()]].concat().join(&b' ');
+            let after = String::from_utf8_lossy(&text[slot.range.end..]);
+            slot.is_used_as_text = around.uses_argument_as_text
+                || path_texts::is_used_as_text(&String::from_utf8_lossy(&before), &after);
+        }
+        self
+    }
 }
 
 impl Chunk {
@@ -350,6 +380,11 @@ impl Filling<'_> {
             {
                 return Err("bash could run a part of it as a command, in arithmetic".to_owned());
             }
+            if slot.is_used_as_text && values != self.typed_values(slot, item) {
+                let why = "the command cuts up or compares this path, but workers have it under another \
+                           spelling; give relative items, or use --in-place on a shared disk";
+                return Err(why.to_owned());
+            }
             let starts = self.starts_of(slot, item, &values);
             self.needs_start |= starts.iter().any(Option::is_some);
             if slot.place.layers.is_empty() {
@@ -379,9 +414,13 @@ impl Filling<'_> {
         if !self.template.changes_folder {
             return vec![None; values.len()];
         }
-        let typed = slot.placeholder.values(item, self.items, &self.task_number, true);
         let start = |(typed, value)| (typed != value).then_some(START_VARIABLE);
-        typed.iter().zip(values).map(start).collect()
+        self.typed_values(slot, item).iter().zip(values).map(start).collect()
+    }
+
+    /// Returns the values as the user has spelled them.
+    fn typed_values<'a>(&'a self, slot: &Slot, item: &'a Item) -> Vec<&'a [u8]> {
+        slot.placeholder.values(item, self.items, &self.task_number, true)
     }
 }
 
@@ -447,6 +486,7 @@ fn take_slots(
                     must_part,
                     follows_name,
                     meets_arithmetic: false,
+                    is_used_as_text: false,
                 });
             }
         }

@@ -22,6 +22,9 @@ const SHELL_MARKS: [&str; 5] = ["$", "${", "${#", "${!", "$("];
 const BEFORE_ASSIGNMENT: [&str; 8] =
     ["declare", "do", "else", "env", "export", "local", "readonly", "then"];
 
+/// The programs in whose code `$name` is no variable of the environment.
+const WITH_OWN_VARIABLES: [&str; 7] = ["R", "Rscript", "awk", "gawk", "mawk", "perl", "php"];
+
 /// The most bytes between a word such as `getenv` and the name.
 const ENV_DISTANCE: usize = 14;
 
@@ -73,14 +76,18 @@ impl UnsentVariables {
                 previous = line;
                 let line = format!("{call}{}", line.trim_start());
                 let mut block = indentation;
+                let mut start = 0;
                 for command in line.split_inclusive([';', '&', '|']) {
                     for (name, place) in self.places_in(command.trim_end_matches([';', '&', '|'])) {
-                        if place.is_read(name, code.is_of_shell) && !assigned.contains_key(name) {
+                        let is_of_shell = code.is_of_shell
+                            && !ends_in_other_language(&line[..start + place.before.len()]);
+                        if place.is_read(name, is_of_shell) && !assigned.contains_key(name) {
                             read.entry(name).or_insert(code);
                         } else if place.is_assignment(name, code) {
                             assigned.entry(name).or_insert(block);
                         }
                     }
+                    start += command.len();
                     if begins_branch(command) {
                         block = usize::MAX;
                     } else if ["fi", "esac", "}"].contains(&command.trim_matches([' ', ';'])) {
@@ -157,9 +164,18 @@ impl Place<'_> {
         });
         let is_by_shell = self.after.starts_with('=') && is_at_start && !has_itself
             || words.iter().any(|word| ["read", "unset"].contains(word))
-            || self.before.ends_with("for ");
+            || self.before.ends_with("for ")
+            // As in a Makefile.
+            || self.before.is_empty() && [" = ", " := "].iter().any(|it| self.after.starts_with(it));
         is_by_shell && (code.is_of_shell || code.path.is_none()) || self.is_in_environment()
     }
+}
+
+/// Returns true inside code such as `perl -e '…'`, whose dollar signs no shell reads.
+fn ends_in_other_language(text: &str) -> bool {
+    let place = shell::Place::after(text.as_bytes());
+    place.layers == [Quoting::Single]
+        && place.interpreter.is_some_and(|name| WITH_OWN_VARIABLES.contains(&name.as_str()))
 }
 
 /// Returns true if the rest of the line after a command may not run.
@@ -197,6 +213,10 @@ fn only_a_read_of_the_users_value_counts() {
         ("f() {\n  local SEED=1\n}\necho $SEED", true, true),
         ("f() {\n  local SEED=1\n\n  echo $SEED\n}", true, false),
         ("echo 'set $SEED first' \\$SEED # $SEED", true, false),
+        ("perl -ne '$SEED++; print $SEED' a", true, false),
+        ("perl -e 'print 1; print $ENV{SEED}'", true, true),
+        ("perl -e \"print $SEED\"", true, true),
+        ("SEED := 1\nall:\n\twork $(SEED)", true, false),
         ("unset SEED; echo $SEED", true, false),
         ("export SEED=lib:$SEED", true, false),
         ("os.environ.pop('SEED', None)", false, false),

@@ -19,10 +19,11 @@ pub(crate) fn matches(pattern: &str) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Returns true for a sound pattern of `--each-file` that has a wildcard, but no match.
-#[must_use]
-pub fn is_pattern_without_match(pattern: &str) -> bool {
-    pattern.contains(WILDCARDS) && any_matches(pattern).is_ok_and(|files| files.is_empty())
+/// Returns the files of a pattern of `--each-file`, with a note. One with a wildcard may have none.
+pub fn files_like(pattern: &str) -> Result<(Vec<PathBuf>, Option<String>)> {
+    let files = if pattern.contains(WILDCARDS) { any_matches(pattern)? } else { matches(pattern)? };
+    let of_none = files.is_empty().then(|| wrong(pattern, "matches no file").to_string());
+    Ok((files, of_none.or_else(|| note_of_namesake(pattern))))
 }
 
 fn any_matches(pattern: &str) -> Result<Vec<PathBuf>> {

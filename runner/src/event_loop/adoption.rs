@@ -7,18 +7,50 @@ use terminal::connect::OrFail;
 use terminal::failure::Failure;
 
 use super::{EventLoop, OpenJob};
-use crate::journal::History;
+use crate::journal::neighbours::Neighbours;
+use crate::journal::{History, Journals};
 use crate::site::Kind;
 use crate::tasks::Task;
 
 impl EventLoop<'_> {
-    pub(super) fn adopt(&mut self, mut history: History) -> Result<(), Failure> {
+    /// Takes the results that earlier runs have left, and then returns what is done.
+    pub(super) fn catch_up(
+        &mut self,
+        journals: &Journals,
+        workers: Option<&mut client::Workers<'_>>,
+    ) -> Result<History, Failure> {
+        let mut neighbours = Neighbours::of(journals, &self.journal);
+        let lock = journals.lock_claims()?;
+        let mut history = journals.read()?;
+        history.open_jobs.keys().try_for_each(|job| self.journal.adopt_job(*job))?;
+        drop(lock);
+        if !history.open_jobs.is_empty() {
+            // Only the items show the place of an adopted task among those that are held, or that run again.
+            self.has_gap = self.flags.keep_order && (!self.site.is_local() || history.holds_any());
+            self.adopt(history)?;
+            self.finish_jobs(workers)?;
+            self.has_gap = false;
+            history = journals.read()?;
+            self.site.select_again()?;
+        }
+        neighbours.begin_after(&mut history);
+        self.neighbours = Some(neighbours);
+        self.check_held(&mut history)?;
+        // The user decides about their files. Another attempt would write over them.
+        self.unfetched.drain(..).for_each(|key| history.add_done(key));
+        Ok(history)
+    }
+
+    fn adopt(&mut self, mut history: History) -> Result<(), Failure> {
         let cluster = self.site.cluster.clone();
         let client = cluster.client();
         for job in std::mem::take(&mut history.job_order) {
             let Some(keys) = history.open_jobs.remove(&job) else { continue };
             let tree = match tree_of(client, job) {
-                Err(error) if error.is_of_missing_job() => continue,
+                Err(error) if error.is_of_missing_job() => {
+                    self.journal.give_up_job(job)?;
+                    continue;
+                }
                 found => found.or_fail()?,
             };
             let can_fetch = tree.is_none() || matches!(self.site.kind, Kind::Mirrored { .. });
@@ -42,6 +74,8 @@ impl EventLoop<'_> {
             }
             if can_fetch && !tasks.is_empty() {
                 self.follow(job, OpenJob { tree, is_adopted: true, ..OpenJob::default() }, tasks);
+            } else {
+                self.journal.give_up_job(job)?;
             }
         }
         Ok(())

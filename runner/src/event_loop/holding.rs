@@ -53,9 +53,9 @@ impl EventLoop<'_> {
         Ok(())
     }
 
-    /// Fails if the streams that wait leave no room for the task whose turn it is.
+    /// Fails if the run's own worker starts no task for lack of room, as when the streams that wait have taken it.
     pub(super) fn check_room(&mut self, job: JobId) -> Result<(), Failure> {
-        if !self.flags.keep_order || !self.site.is_local() {
+        if !self.site.is_local() {
             return Ok(());
         }
         let folder = private_folder::of_runs();
@@ -67,9 +67,10 @@ impl EventLoop<'_> {
         {
             return Ok(());
         }
-        let text = format!("{} has no room for the output that -k holds back", folder.display());
+        let text = format!("{} has no room for the output of further tasks", folder.display());
+        let or_without = if self.flags.keep_order { ", or leave out -k" } else { "" };
         Err(Failure::failed(text).hint(format!(
-            "make room and add --resume, or leave out -k; {} chooses another folder",
+            "make room and add --resume{or_without}; {} chooses another folder",
             private_folder::VARIABLE
         )))
     }

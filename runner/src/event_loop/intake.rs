@@ -21,7 +21,9 @@ type TaskReceiver = Receiver<Result<Task, Failure>>;
 
 pub(super) struct Intake {
     /// `None` after the last task.
-    receiver: Option<(TaskReceiver, std::thread::JoinHandle<()>)>,
+    receiver: Option<(TaskReceiver, std::thread::JoinHandle<Tasks>)>,
+    /// Their source, once it has no further task.
+    pub(super) source: Option<Tasks>,
     has_pipe: bool,
     tasks: VecDeque<Task>,
     byte_count: usize,
@@ -32,10 +34,13 @@ pub(super) struct Intake {
 impl Intake {
     pub(super) fn start(mut tasks: Tasks, has_pipe: bool) -> Intake {
         let (sender, receiver) = sync_channel(64);
-        let reader =
-            std::thread::spawn(move || _ = tasks.try_for_each(|task| sender.send(task).ok()));
+        let reader = std::thread::spawn(move || {
+            tasks.try_for_each(|task| sender.send(task).ok());
+            tasks
+        });
         Intake {
             receiver: Some((receiver, reader)),
+            source: None,
             has_pipe,
             tasks: VecDeque::new(),
             byte_count: 0,
@@ -61,8 +66,8 @@ impl Intake {
                 }
                 Err(RecvTimeoutError::Timeout) => return,
                 Err(RecvTimeoutError::Disconnected) => {
-                    let has_panicked =
-                        self.receiver.take().is_some_and(|(_, reader)| reader.join().is_err());
+                    self.source = self.receiver.take().and_then(|(_, reader)| reader.join().ok());
+                    let has_panicked = self.source.is_none();
                     self.failure =
                         has_panicked.then(|| Failure::failed("cannot read the further items"));
                 }

@@ -73,7 +73,8 @@ impl EventLoop<'_> {
             }
         }
         let has_traces = self.flags.line_buffer || matches!(self.site.kind, Kind::InPlace);
-        if outcome.earlier_attempts > 0 && has_traces && !self.site.has_limit("retries") {
+        let has_restarted = outcome.earlier_attempts > 0 && outcome.state != TaskState::Cancelled;
+        if has_restarted && has_traces && !self.site.has_limit("retries") {
             self.tally.restarted.add(format!("{:?}", shown(&entry.label)));
         }
         open.has_cancelled_tasks |= outcome.state == TaskState::Cancelled;
@@ -114,7 +115,13 @@ impl EventLoop<'_> {
                 };
                 let mut reasons = Vec::new();
                 if outcome.state == TaskState::Failed {
-                    let how = failure_text(outcome.exit_code, Cause::of(outcome.cause));
+                    let how = match Cause::of(outcome.cause) {
+                        // The run's own worker refuses a second attempt, but the first has started.
+                        Some(Cause::NotStarted) if has_restarted && self.site.is_local() => {
+                            "lost".to_owned()
+                        }
+                        cause => failure_text(outcome.exit_code, cause),
+                    };
                     reasons.push(how + &last_error(client, outputs)?);
                 }
                 if !gaps.is_empty() {

@@ -139,7 +139,7 @@ fn an_absolute_item_leads_to_its_file_after_a_change_of_folder() {
         f() { cd deep; cat "${1#-i}"; }; export -f f; echo 'cd /; cat "$1"' >show.sh
         for it in 'f {}' 'f -i{}' 'sh show.sh {}'; do run $it ::: "$TOP/my data/a"; run "$it" ::: $PWD/b; done | xargs
         run sh -c 'cd deep && cat "$1"' _ {} ::: $PWD/b; run 'cd deep; cat {//}/*.index' ::: "$TOP/my data/a"
-        run 'cd deep; cp {} "$(echo {} | sed "s|.*/tasks/||" | tr / _ | head -c 200)"' ::: $PWD/b 2>&1 | grep -c '^error.*after a path'
+        run 'cd deep; cp {} "$(ls {} | sed "s|.*/tasks/||" | tr / _ | head -c 200)"' ::: $PWD/b 2>&1 | grep -c '^error.*after a path'
         run 'cd deep && cp {} {.}.copy && cp {} {/}.in' ::: $PWD/b; cat b.copy deep/b.in"#,
         "6 1 3\n1\n2\n1 3 3\n1 3 1 3 1 3\n3\n2\n1\n3\n3\n",
     );
@@ -406,6 +406,30 @@ fn resume_fetches_what_the_cluster_has_done_since_the_run_was_killed() {
         remuda run $WHERE "$work" ::: a b c & await test -e ../ran; kill -9 $!; wait $! || touch ../go
         run -k --resume "$work" ::: a b c d | xargs; cat * | xargs; wc -l <../ran"#,
         "a b c d\na b c d\n4\n",
+    );
+}
+
+#[test]
+fn an_absolute_item_is_not_cut_apart_in_its_other_spelling() {
+    prints(
+        "auto",
+        r#"touch a.txt; echo 'echo ${1%%.*}' >stem.sh
+        refused() { run "$@" ::: $PWD/a.txt 2>&1 | grep -c 'give relative items' || :; }
+        refused 'echo {} | cut -d/ -f2'; refused grep -F {} a.txt; refused sh stem.sh
+        run 'echo {/} | cut -d. -f1' ::: $PWD/a.txt; run sh stem.sh ::: a.txt
+        run --in-place 'echo {} | cut -c1' ::: $PWD/a.txt"#,
+        "1\n1\n1\na\na\n/\n",
+    );
+}
+
+#[test]
+fn a_note_names_a_program_of_the_active_venv() {
+    prints(
+        "auto",
+        r#"mkdir -p ../venv/bin; cp /bin/true ../venv/bin/cat; printf '#!/usr/bin/env cat\n' >work; chmod +x work
+        notes() { VIRTUAL_ENV=$TOP/venv PATH=$TOP/venv/bin:$PATH run "$@" ::: work 2>&1 | grep -c 'in this shell' || :; }
+        notes cat; notes --in-place 'cat {} | wc'; notes ./work; notes /bin/cat; notes wc; notes --env PATH cat"#,
+        "1\n1\n1\n0\n0\n0\n",
     );
 }
 

@@ -34,8 +34,9 @@ fn items_come_from_all_sources() {
         seq 3 | show -n2 e -{}; seq 4 | show -Xj2 e; show -n0 e f ::: 1; run e 2>&1
         seq -f %040g 9000 | run -X echo | wc -w; show -m e | grep -c -e '-X gives'; show -C '||' e | grep -c 'empty text'
         touch $'\xe9.doc'; run --each-file '*.doc' echo 2>&1 | od -An -tx1 -N1; show --each-file ./ e
-        run --each-file '*.none' e 2>&1 | grep -c 'no file'; run --each-file '*.none' e; run --each-file absent e || echo $?"#,
-        "e 1 a,e 1 b,e 2 a,e 2 b\ne x1,e y2\ne x1,e x2\ne list .\ne 1,e 5\ne 7 a,e 7 b\ne 'a b'\ne b\na | b\ne y 2\ne -1 -2,e -3\ne 1 2,e 3 4\ne f\n9000\n1\n1\n e9\ne .\n1\n2\n",
+        run --each-file '*.none' e 2>&1 | grep -c 'no file'; run --each-file '*.none' e; run --each-file absent e || echo $?
+        ln -s nowhere a.link; show --each-file '*.link' e"#,
+        "e 1 a,e 1 b,e 2 a,e 2 b\ne x1,e y2\ne x1,e x2\ne list .\ne 1,e 5\ne 7 a,e 7 b\ne 'a b'\ne b\na | b\ne y 2\ne -1 -2,e -3\ne 1 2,e 3 4\ne f\n9000\n1\n1\n e9\ne .\n1\n2\ne a.link\n",
     );
 }
 
@@ -282,26 +283,58 @@ fn a_run_fails_if_the_output_that_waits_for_its_turn_fills_the_disk() {
 }
 
 #[test]
-fn a_resume_waits_for_a_run_that_goes_on() {
+fn a_resume_waits_for_the_items_of_a_run_that_goes_on() {
     prints(
-        r#"work='echo x >>{}; until test -e go; do sleep 0.05; done'
+        r#"work='echo x >>{}; until test -e go -o {} = c; do sleep 0.05; done'
         remuda run "$work" ::: a b & await test -e a
         for it in 1 2; do remuda run --resume "$work" ::: a b c 2>../said$it & await grep -q waiting ../said$it; done
-        touch go; wait; cat a b c | wc -l
-        { sleep 1; run --resume dirname ::: a/b/c; } | run --resume dirname"#,
-        "3\na\n",
+        touch go; wait; cat a b c | wc -l"#,
+        "3\n",
     );
 }
 
 #[test]
-fn runs_between_pipes_take_each_item_once() {
+fn overlapping_runs_take_each_item_once_and_repeat_only_failures() {
     prints(
-        r#"work='echo x >>{}; until test -e go; do sleep 0.05; done; test {} != b'
-        piped() { { printf '%s\n' "${@:2}" | remuda run -j3 --resume "$work" 2>../said$1; echo $? >../code$1; } | cat; }
-        set +e; piped 1 a b & await test -e b
-        piped 2 a b c & await test -e c
-        touch go; wait; cat a b c | wc -l; cat ../code2; grep -c '[ab]: another run' ../said2
-        run --resume dirname ::: a/b/c a/b | run --resume dirname"#,
-        "3\n1\n1\n.\n",
+        r#"work='for it in {}; do echo x >>$it; done; until test -e c; do sleep 0.05; done'
+        piped() { printf '%s\n' "$@" | remuda run --resume -Xj1 "$work" | cat; }
+        piped a & await test -e a; piped a b c; wait; cat a b c | wc -l
+        work='echo x >>{}; mkdir first-{} 2>&- || exit 0; until test -e go; do sleep 0.05; done; test {} = d'
+        remuda run --resume -j2 "$work" ::: d e & await test -e first-d -a -e first-e
+        run --resume "$work" ::: d e 2>../said & second=$!; await grep -q waiting ../said
+        touch go; wait $second; wait; cat d | wc -l; cat e | wc -l"#,
+        "3\n1\n2\n",
+    );
+}
+
+#[test]
+fn runs_of_one_command_may_feed_each_other() {
+    prints(
+        r#"up() { run --resume dirname "$@"; }
+        up ::: a/b/c a/b | up; up :::: <(up ::: d/e/f); { sleep 0.5; up ::: g/h/i >list; cat list; } | up
+        echo 'test $1 = b || env -u REMUDA_TASK remuda run --resume sh nest ::: b; echo $1' >nest; run sh nest ::: a"#,
+        ".\nd\ng\nb\na\n",
+    );
+}
+
+#[test]
+fn an_item_at_another_place_is_another_task_if_its_index_counts() {
+    prints(
+        r#"echo 'echo $1 >part$REMUDA_INDEX' >work
+        run sh work ::: b c; run --resume sh work ::: a b c; cat part*; run --resume --dry-run sh work ::: a b c"#,
+        "a\nb\nc\n",
+    );
+}
+
+#[test]
+fn the_order_holds_through_a_resume_whose_output_breaks() {
+    prints(
+        r#"work='touch {}; until test {} != 1 -o -e go; do sleep 0.05; done; echo {}'
+        remuda run -kj2 --line-buffer "$work" ::: {1..4} 2>../said & first=$!
+        await eval 'test $(ls $TOP/state/remuda/run/journals/*/*.out | wc -l) = 3'
+        kill $first; wait $first || :; grep -c outage ../said || :; touch go
+        run -k --resume "$work" ::: {1..8} >/dev/full || :
+        run -k --resume "$work" ::: {1..8} | xargs"#,
+        "0\n1 2 3 4 5 6 7 8\n",
     );
 }
