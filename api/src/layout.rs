@@ -184,10 +184,6 @@ impl Layout {
         Some(match name.rsplit_once('}') {
             // Only a literal dot matches that of a hidden name.
             Some((_, ending)) if name.starts_with('.') => format!("**/.*{}", literal(ending)),
-            // A value may begin with one. Without an ending, that would match the programs' caches.
-            Some((_, ending)) if name.starts_with('{') && ending.contains('.') => {
-                format!("**/{{*,.*}}{}", literal(ending))
-            }
             Some((_, ending)) => format!("**/*{}", literal(ending)),
             None => format!("**/{}", literal(name)),
         })

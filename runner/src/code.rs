@@ -33,12 +33,12 @@ impl Code {
         self.lines().flat_map(move |line| line.split(is_break)).filter(|word| !word.is_empty())
     }
 
-    /// Returns the words that a search of the `PATH` may turn into programs.
-    pub(crate) fn program_names(&self) -> impl Iterator<Item = &str> {
+    /// Returns the programs that it starts, as they are written.
+    pub(crate) fn programs(&self) -> impl Iterator<Item = &str> {
         let first_line = self.text.strip_prefix("#!/usr/bin/env ").and_then(|it| it.lines().next());
-        let of_shell = self.words().filter(|_| self.is_of_shell || self.path.is_none());
-        let names = first_line.into_iter().flat_map(str::split_whitespace).chain(of_shell);
-        names.filter(|name| !name.contains('/'))
+        let lines = first_line.into_iter().chain(self.lines().filter(|_| self.is_of_shell));
+        let commands = lines.flat_map(|line| line.split([';', '|', '&', '(', '`']));
+        commands.filter_map(|command| words_from_program(command).next())
     }
 
     pub(crate) fn copies_current_folder(&self) -> bool {
@@ -54,7 +54,7 @@ impl Code {
         self.lines().flat_map(|line| line.split([';', '|', '&'])).any(copies)
     }
 
-    /// Returns true if it may copy, pack or list a folder as a whole.
+    /// Returns true if it may copy or pack a folder as a whole.
     pub(crate) fn copies_folders(&self) -> bool {
         let copies = |line: &str| {
             let words = Vec::from_iter(
@@ -65,10 +65,19 @@ impl Code {
                 pair[0] == "tar" && pair[1].trim_start_matches('-').starts_with(['x', 't'])
             });
             ["copytree", "make_archive", "rsync", "tarfile"].into_iter().any(has)
-                || self.is_of_shell && has("find") && !has("-name") && !has("-iname")
                 || has("tar") && (!unpacks || line.matches("tar ").count() > 1)
                 || (has("cp") || has("zip")) && is_recursive(&words)
         };
         self.lines().any(copies)
     }
+}
+
+/// Returns the words of a shell's command, without those before its program.
+pub(crate) fn words_from_program(command: &str) -> impl Iterator<Item = &str> {
+    const BEFORE_PROGRAM: &str = "! { do elif else env exec if nice nohup then time while";
+    command.split_whitespace().skip_while(|word| {
+        word.contains('=')
+            || word.starts_with('-')
+            || BEFORE_PROGRAM.split(' ').any(|it| it == *word)
+    })
 }

@@ -2,14 +2,14 @@
 //!
 //! `intake.rs` holds the tasks that have no job yet. `results.rs` prints and fetches, `live.rs` serves
 //! `--line-buffer`, `holding.rs` serves `-k`, `adoption.rs` takes over the jobs of a run that has died, and
-//! `sharing.rs` leaves items to those that go on.
+//! `claims.rs` leaves items to those that go on.
 
 mod adoption;
+mod claims;
 mod holding;
 mod intake;
 mod live;
 mod results;
-mod sharing;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -29,9 +29,9 @@ use self::intake::{BATCH_TASKS, Intake};
 use crate::flags::Run;
 use crate::held::HeldStreams;
 use crate::interruption::{UploadWatch, cancel_all};
-use crate::journal::neighbours::Neighbours;
 use crate::journal::{Journal, Journals, Key};
 use crate::printer::{Live, Printer, shown};
+use crate::sharing::Sharing;
 use crate::site::{Kind, Site};
 use crate::tally::Tally;
 use crate::tasks::{Task, Tasks};
@@ -50,10 +50,7 @@ pub(crate) struct EventLoop<'a> {
     site: Site<'a>,
     journal: Journal,
     /// Set with `--resume`.
-    neighbours: Option<Neighbours>,
-    /// True if a run without `--resume` would repeat the further items.
-    is_behind_fresh_run: bool,
-    has_awaited_neighbours: bool,
+    sharing: Option<Sharing>,
     clock: Clock,
     stop: Stop,
     upload_watch: UploadWatch,
@@ -132,9 +129,7 @@ impl<'a> EventLoop<'a> {
             flags,
             site,
             journal,
-            neighbours: None,
-            is_behind_fresh_run: false,
-            has_awaited_neighbours: false,
+            sharing: None,
             clock,
             stop,
             upload_watch,
@@ -224,6 +219,9 @@ impl<'a> EventLoop<'a> {
                 return Ok(());
             };
             tasks.returned = returned.into();
+            // The other run may have done them, but not printed them.
+            tasks.history = journals.read()?.only_held();
+            self.check_held(&mut tasks.history)?;
             intake = Intake::start(tasks, false);
         }
     }
@@ -271,7 +269,7 @@ impl<'a> EventLoop<'a> {
     fn is_stopping(&self) -> bool {
         self.stop.is_requested()
             || self.tally.cancelled_count > 0
-            || self.is_behind_fresh_run
+            || self.sharing.as_ref().is_some_and(|sharing| sharing.is_behind_fresh_run)
             || self.flags.halt.is_some_and(|halt| self.tally.has_reached(halt))
     }
 
@@ -438,7 +436,7 @@ impl<'a> EventLoop<'a> {
             output::notes(Code::Overlap, job.await_cancelled()?);
         }
         if open.has_unwritten_files {
-            self.journal.give_up_job(job)?;
+            self.journal.set_job_aside(job)?;
         } else {
             self.journal.close_job(job)?;
             self.closed_jobs.extend((!open.has_failures && !self.has_gap).then_some(job));

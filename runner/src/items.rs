@@ -314,7 +314,6 @@ fn separator(text: &str) -> Result<Regex, Failure> {
     Ok(regex)
 }
 
-/// Returns the tasks that `remuda submit` would make.
 /// A pattern without a match is no error here, because earlier runs may have used up its files.
 fn files_like(patterns: &[String]) -> remuda::Result<BTreeSet<PathBuf>> {
     let mut all = BTreeSet::new();
@@ -326,6 +325,7 @@ fn files_like(patterns: &[String]) -> remuda::Result<BTreeSet<PathBuf>> {
     Ok(all)
 }
 
+/// Returns the tasks that `remuda submit` would make.
 fn tasks_of(command: &mut Command) -> remuda::Result<JobTasks> {
     let mut checked = command.written_by(remuda::FrontEnd::Flags, None).check()?;
     output::all_notes(checked.coded_notes());

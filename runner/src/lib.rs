@@ -38,6 +38,7 @@ mod replacing;
 mod scripts;
 mod selection;
 mod sent_trees;
+mod sharing;
 mod site;
 mod sqlite;
 mod start;

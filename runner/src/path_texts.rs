@@ -5,11 +5,17 @@
 
 use node::shell::is_of_name;
 
-/// Their result may depend on how a line begins.
-const TEXT_PROGRAMS: &str = "awk cut egrep fgrep gawk grep md5sum perl read sed sha1sum sha256sum";
+use crate::code::words_from_program;
 
-/// The words that may precede a program.
-const KEYWORDS: [&str; 8] = ["!", "{", "do", "elif", "else", "if", "then", "while"];
+/// Their result may depend on how a line begins.
+const TEXT_PROGRAMS: &str =
+    "awk cut egrep fgrep gawk grep md5sum perl read sed sha1sum sha256sum tr";
+
+/// They print a path that they are given.
+const PRINTERS: [&str; 5] = ["dirname", "echo", "printf", "readlink", "realpath"];
+
+/// What shows that such a program looks only at the end of a path.
+const MARKS_OF_END: [&str; 6] = [".*/", ".*\\/", "$NF", "$'", "$\"", "$/"];
 
 /// Returns true if the path between these texts is used in such a way, also by way of a variable.
 pub(crate) fn is_used_as_text(before: &str, after: &str) -> bool {
@@ -20,18 +26,31 @@ pub(crate) fn is_used_as_text(before: &str, after: &str) -> bool {
 /// Returns true if a script uses its first argument in such a way.
 pub(crate) fn uses_argument_as_text(script: &str) -> bool {
     let text = Vec::from_iter(node::shell::lines_without_comments(script)).join("\n");
-    let mut uses = ["$1", "${1}"].into_iter().flat_map(|word| text.split_once(word));
-    uses_variable_as_text(&text, "1") || uses.any(|(before, after)| is_used_as_text(before, after))
+    ["1", "@"].into_iter().any(|name| uses_variable_as_text(&text, name))
 }
 
 fn uses_variable_as_text(text: &str, name: &str) -> bool {
-    text.match_indices(name).any(|(start, _)| {
+    for (start, _) in text.match_indices(name) {
         let before = &text[..start];
         let after = &text[start + name.len()..];
-        let has_braces = before.ends_with("${");
-        let is_read = (has_braces || before.ends_with('$')) && !after.starts_with(is_name_letter);
-        is_read && (has_braces && cuts_from_start(after) || goes_to_text_program(before, after))
-    })
+        if after.starts_with('=') && !before.ends_with(is_name_letter) {
+            // From here on it holds something else, such as the file's name.
+            return false;
+        }
+        let before_read = before.strip_suffix("${").or(before.strip_suffix('$'));
+        let Some(before_read) = before_read.filter(|_| !after.starts_with(is_name_letter)) else {
+            continue;
+        };
+        let has_braces = before.ends_with('{');
+        // `${f##*/}` is the file's name alone.
+        let keeps_start = !(has_braces && after.starts_with('#'));
+        if has_braces && cuts_from_start(after)
+            || keeps_start && is_used_as_text(before_read, after)
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// Takes the rest of an expansion. Those that give the file's name, its folder or its stem are safe.
@@ -49,9 +68,12 @@ fn goes_to_text_program(before: &str, after: &str) -> bool {
     let Some((&program, arguments)) = words.split_first() else { return false };
     let pipeline = after.split([';', '&', '\n', ')', '`']).next().unwrap_or_default();
     let pipeline = pipeline.split("||").next().unwrap_or_default();
-    let mut readers = pipeline.split('|').skip(1).filter_map(|it| it.split_whitespace().next());
     match program {
-        "echo" | "printf" => readers.next().is_some_and(is_text_program),
+        _ if MARKS_OF_END.iter().any(|mark| pipeline.contains(mark)) => false,
+        _ if PRINTERS.contains(&program) => {
+            let reader = pipeline.split('|').nth(1).and_then(|it| it.split_whitespace().next());
+            reader.is_some_and(is_text_program)
+        }
         _ if arguments.last().is_some_and(|word| word.starts_with("<<<")) => {
             is_text_program(program)
         }
@@ -68,17 +90,15 @@ fn is_before_pattern(arguments: &[&str]) -> bool {
             || flag.starts_with("-e") && flag.len() > 2
     };
     let mut others =
-        arguments.iter().filter(|word| !word.trim_matches(['"', '\'', '^', '$', '{']).is_empty());
+        arguments.iter().filter(|word| !word.trim_matches(['"', '\'', '^']).is_empty());
     others.all(|word| word.starts_with('-') && !gives_pattern(word))
 }
 
 /// Returns the words of the last command so far, from its program on.
 fn command_at_end(text: &str) -> Vec<&str> {
     let command = text.rsplit([';', '|', '&', '\n', '(', '`']).next().unwrap_or_default();
-    let words = command.split_whitespace();
-    let mut words =
-        Vec::from_iter(words.skip_while(|it| KEYWORDS.contains(it) || it.contains('=')));
-    words.pop_if(|word| word.trim_matches(['"', '\'', '$', '{']).is_empty());
+    let mut words = Vec::from_iter(words_from_program(command));
+    words.pop_if(|word| word.trim_matches(['"', '\'']).is_empty());
     words
 }
 
@@ -110,6 +130,13 @@ fn only_a_use_that_depends_on_the_start_of_a_path_counts() {
         ("for f in {}; do echo \"$f\" | awk -F/ '{print $2}'; done", true),
         ("f=\"{}\"; echo ${f#/data/}", true),
         ("f={}; echo ${f##*/} ${f%.txt} ${f%/*} ${f:-a} ${file#a}; cut -f1 $f", false),
+        ("dirname {} | cut -d/ -f5", true),
+        ("f={}; export g=$f; echo ${g%%.*}", true),
+        ("f={}; f=$(basename $f); echo ${f%%.*}", false),
+        ("f={}; n=${f##*/}; echo ${n%%.*}", false),
+        ("echo {} | sed 's|.*/||'", false),
+        ("echo {} | awk -F/ '{print $NF}'", false),
+        ("echo {} | grep -q '\\.gz$'", false),
         ("cut -f1 {} | sed s/a/b/", false),
         ("echo {} || grep a b", false),
         ("echo {}; cat a | cut -f1", false),
@@ -130,6 +157,8 @@ fn a_script_may_pass_its_argument_to_a_variable() {
         uses_argument_as_text("echo ${1%%.*}")
             && uses_argument_as_text("f=\"$1\"\necho $f | cut -c1")
     );
+    assert!(uses_argument_as_text("f=${1:?usage}\necho ${f%%.*}"));
+    assert!(uses_argument_as_text("for f in \"$@\"; do grep -qxF \"$f\" done; done"));
     assert!(!uses_argument_as_text(
         "awk '{ print $1 }' $1 | cut -c1\nf=$(basename $1); echo ${f%%.*}"
     ));

@@ -4,6 +4,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
+use rustix::fs::{Access, access};
+
 /// Each machine has its own files there.
 const KERNEL_FOLDERS: [&str; 3] = ["/dev", "/proc", "/sys"];
 
@@ -46,4 +48,10 @@ pub(crate) fn is_of_worker(target: &Path) -> bool {
 
 pub(crate) fn is_of_kernel(path: &Path) -> bool {
     KERNEL_FOLDERS.iter().any(|folder| path.starts_with(folder)) && !path.starts_with("/dev/shm")
+}
+
+/// Returns the file that a shell with this `PATH` starts.
+pub(crate) fn program_in(path: &OsStr, name: &str) -> Option<PathBuf> {
+    let mut files = std::env::split_paths(path).map(|folder| folder.join(name));
+    files.find(|file| file.is_file() && access(file, Access::EXEC_OK).is_ok())
 }

@@ -6,11 +6,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use client::internal::Code;
-use rustix::fs::{Access, access};
 use terminal::failure::Failure;
 use terminal::output;
 
 use crate::flags::Run;
+use crate::paths::program_in;
 use crate::scripts::CommandCode;
 use crate::template::BUILT_IN;
 use crate::{functions, items, scripts};
@@ -81,16 +81,16 @@ pub(crate) fn note_own(
     let environments = ["VIRTUAL_ENV", "CONDA_PREFIX"].into_iter().filter_map(std::env::var_os);
     let mut own = Vec::from_iter(environments.filter(|it| !it.is_empty()).map(PathBuf::from));
     own.push(folder.to_owned());
-    let mut names = BTreeSet::from_iter(command.all().flat_map(|code| code.program_names()));
-    names.remove("remuda");
+    let line = command.line();
+    let mut names = BTreeSet::from_iter(command.all().chain([&line]).flat_map(|it| it.programs()));
+    names.retain(|name| *name != "remuda" && !name.contains('/'));
     let note = names.into_iter().find_map(|name| {
-        let mut files = std::env::split_paths(&path).map(|folder| folder.join(name));
-        let file = files.find(|file| file.is_file() && access(file, Access::EXEC_OK).is_ok())?;
+        let file = program_in(&path, name)?;
         let is_own = file.is_relative() || own.iter().any(|folder| file.starts_with(folder));
         is_own.then(|| {
             format!(
                 "{name} is {} in this shell, but tasks get that of their worker: name the program by its \
-                 path, or give --env PATH",
+                 path",
                 file.display()
             )
         })

@@ -12,6 +12,7 @@ use node::shell::{self, Reader};
 use crate::code::Code;
 use crate::functions;
 use crate::named::named_in;
+use crate::paths::program_in;
 
 /// A larger file is not read as a script.
 const SCRIPT_BYTES: u64 = 1 << 20;
@@ -21,9 +22,6 @@ const SCRIPTS: usize = 256;
 
 /// Those of scripts, and of the settings that may name their files.
 const ENDINGS: &str = "R awk cfg ini jl js json lua php pl py rb sh toml yaml yml";
-
-/// The files that `make` reads by itself. Their recipes are a shell's text.
-const MAKEFILES: [&str; 3] = ["GNUmakefile", "Makefile", "makefile"];
 
 /// Returns the text of a file, if it may be a script in any language.
 pub(crate) fn text_of(path: &Path) -> Option<String> {
@@ -71,6 +69,22 @@ impl CommandCode {
     /// Returns the command's own code, and then that which it calls.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Code> {
         self.typed.iter().chain(self.called())
+    }
+
+    /// Returns true if a word occurs in that code, or in a script that it names by an absolute path or that the
+    /// `PATH` leads to. Those are not sent to a cluster, but tasks may well have them.
+    pub(crate) fn has_anywhere(&self, word: &str) -> bool {
+        let line = self.line();
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let calls_of = |code: &Code| {
+            let absolute = code.words().filter(|it| it.starts_with('/')).map(PathBuf::from);
+            let installed = code.programs().filter_map(|name| program_in(&path, name));
+            let files = absolute.filter(|file| file.is_file()).chain(installed);
+            Vec::from_iter(files.map(|file| code.call_of(file)))
+        };
+        let all = || self.all().chain([&line]);
+        let mut elsewhere = all().flat_map(calls_of).filter_map(|call| call.code());
+        all().any(|code| code.text.contains(word)) || elsewhere.any(|code| code.text.contains(word))
     }
 
     /// Returns the command's words, and the texts of the functions and shell scripts that it calls.
@@ -150,9 +164,6 @@ impl Code {
                 paths.extend([".py", "/__init__.py", "/__main__.py"].map(|it| module.clone() + it));
             }
         }
-        if self.is_of_shell && words.contains(&"make") {
-            paths.extend(MAKEFILES.map(str::to_owned));
-        }
         if self.is_of_shell && self.path.is_some() {
             paths.extend(words.iter().map(|word| without_computed_folder(word).to_owned()));
         }
@@ -162,9 +173,7 @@ impl Code {
     }
 
     fn call_of(&self, path: PathBuf) -> Call {
-        let is_makefile = MAKEFILES.iter().any(|name| path.ends_with(name));
-        let is_given_to_shell = is_makefile && self.words().any(|word| word == "make");
-        let mut call = Call { path, is_given_to_shell, is_sourced: false };
+        let mut call = Call { path, is_given_to_shell: false, is_sourced: false };
         for command in self.lines().flat_map(|line| line.split([';', '|', '&'])) {
             let mut words = command.split_whitespace().filter(|word| !word.starts_with('-'));
             let is_reader = |word: &&str| shell::is_shell(word) || [".", "source"].contains(word);

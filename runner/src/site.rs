@@ -360,6 +360,7 @@ impl<'a> Site<'a> {
             functions::commands_in(&task.functions)
                 .for_each(|it| download.appends.add_command(&it));
         }
+        upload.has_respelled_items = tasks.iter().any(|task| task.is_respelled);
         download.release_trees();
         let client = self.cluster.client();
         let send = || upload.tree_with(&named, client, &|path| download.has_brought(path));

@@ -48,8 +48,7 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     check_for_cluster(flags, &code, &folder)?;
     let has_pipe = sources.has_pipe;
     let mut tasks = Tasks::new(sources.combine()?, template, grouping);
-    tasks.uses_index =
-        flags.array.is_none() && code.all().any(|code| code.text.contains(INDEX_VARIABLE));
+    tasks.uses_index = flags.array.is_none() && code.has_anywhere(INDEX_VARIABLE);
     tasks.keeps_groups = flags.resume;
     let journals = Journals::of(&folder, &typed);
     if flags.dry_run {
@@ -68,7 +67,8 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     tasks.sends_functions = functions::has_any() && !site.is_local();
     tasks.naming = site.naming();
     tasks.code_check = site.check_for_items();
-    let journal = journals.begin(flags.resume)?;
+    let mut journal = journals.begin(flags.resume)?;
+    journal.add_slot_count(site.slot_count)?;
     site.writer().iter().try_for_each(|writer| journal.add_writer(writer))?;
     EventLoop::new(flags, site, journal)?.run(tasks, has_pipe, &journals)
 }

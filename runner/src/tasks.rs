@@ -59,6 +59,8 @@ pub(crate) struct Task {
     pub(crate) refusal: Option<String>,
     /// The paths that a cluster must get for it, or may send back.
     pub(crate) named: Vec<Named>,
+    /// True if it gets an absolute item as a relative path.
+    pub(crate) is_respelled: bool,
     /// The patterns that its shells expand in a mirror.
     pub(crate) patterns: Vec<Vec<u8>>,
     /// The folders that are sent only in part, and that it may list.
@@ -202,12 +204,13 @@ impl Tasks {
         }
     }
 
+    fn has_numbered_tasks(&self) -> bool {
+        self.uses_index || self.template.uses(|field| field == Field::TaskNumber)
+    }
+
     fn undone_keys(&mut self, items: &mut Vec<Item>) -> Vec<Key> {
         // Another run may group these items in another way.
-        if self.grouping == Grouping::Fill
-            && !self.template.uses(|field| field == Field::TaskNumber)
-            && !self.uses_index
-        {
+        if self.grouping == Grouping::Fill && !self.has_numbered_tasks() {
             let mut keys = Vec::new();
             items.retain(|item| {
                 let key = self.template.key_of(std::slice::from_ref(item), 0);
@@ -218,7 +221,9 @@ impl Tasks {
             return keys;
         }
         let key = self.template.key_of(items, self.task_count);
-        let key = if self.uses_index { key.at(self.task_count) } else { key };
+        // An item may be a command itself.
+        let is_in_item = items.iter().flat_map(Item::all).any(names_index);
+        let key = if self.uses_index || is_in_item { key.at(self.task_count) } else { key };
         Vec::from_iter((!self.history.take(key)).then_some(key))
     }
 
@@ -243,6 +248,9 @@ impl Tasks {
             items.clear();
         }
         task.named = self.name_paths(&mut items);
+        task.is_respelled = items
+            .iter()
+            .any(|item| item.typed.as_ref().is_some_and(|typed| !typed.all().eq(item.all())));
         match self.template.fill(&items, self.task_count) {
             Err(why) => task.refusal = Some(why),
             Ok(filled) if filled.byte_count() > COMMAND_BYTES => {
@@ -322,7 +330,9 @@ impl Tasks {
                 held_bytes += bytes;
                 self.ahead.push_back((item, bytes));
             }
-            self.share = self.ahead.len().div_ceil(self.slot_count);
+            // In other groups, the items that are done would run again.
+            let earlier_count = self.history.slot_count.filter(|_| self.has_numbered_tasks());
+            self.share = self.ahead.len().div_ceil(earlier_count.unwrap_or(self.slot_count));
         }
         if let Some(count) = self.held_count_ahead() {
             return Ok(self.ahead.drain(..count).map(|(item, _)| item).collect());
@@ -392,4 +402,8 @@ impl Iterator for Tasks {
     fn next(&mut self) -> Option<Self::Item> {
         self.next_task().transpose()
     }
+}
+
+fn names_index(text: &[u8]) -> bool {
+    text.windows(INDEX_VARIABLE.len()).any(|part| part == INDEX_VARIABLE.as_bytes())
 }

@@ -164,9 +164,7 @@ impl Place<'_> {
         });
         let is_by_shell = self.after.starts_with('=') && is_at_start && !has_itself
             || words.iter().any(|word| ["read", "unset"].contains(word))
-            || self.before.ends_with("for ")
-            // As in a Makefile.
-            || self.before.is_empty() && [" = ", " := "].iter().any(|it| self.after.starts_with(it));
+            || self.before.ends_with("for ");
         is_by_shell && (code.is_of_shell || code.path.is_none()) || self.is_in_environment()
     }
 }
@@ -216,7 +214,6 @@ fn only_a_read_of_the_users_value_counts() {
         ("perl -ne '$SEED++; print $SEED' a", true, false),
         ("perl -e 'print 1; print $ENV{SEED}'", true, true),
         ("perl -e \"print $SEED\"", true, true),
-        ("SEED := 1\nall:\n\twork $(SEED)", true, false),
         ("unset SEED; echo $SEED", true, false),
         ("export SEED=lib:$SEED", true, false),
         ("os.environ.pop('SEED', None)", false, false),

@@ -21,7 +21,7 @@ use terminal::output::progress::Progress;
 
 use crate::allowed_gaps::AllowedGaps;
 use crate::named::Named;
-use crate::paths::{is_of_worker, relative};
+use crate::paths::{is_hidden, is_of_worker, relative};
 use crate::selection::Selection;
 use crate::unsent_names::UnsentNames;
 
@@ -36,6 +36,8 @@ pub(crate) struct Upload {
     pub(crate) is_stale: bool,
     /// True while some of the items are not read yet.
     pub(crate) has_further_items: bool,
+    /// True if an item is an absolute path, which its task gets in another spelling.
+    pub(crate) has_respelled_items: bool,
     /// The entries that a note has named as not sent.
     noted: BTreeSet<String>,
     /// See [`crate::tasks::Naming::of_all_items`].
@@ -64,6 +66,7 @@ impl Upload {
             tree: None,
             is_stale: false,
             has_further_items: false,
+            has_respelled_items: false,
             noted: BTreeSet::new(),
             read_items: Arc::default(),
             partial_folders: BTreeSet::new(),
@@ -135,18 +138,7 @@ impl Upload {
                 .map(PathBuf::as_path),
         );
         if self.tree.is_none() {
-            let files = if paths.len() == 1 { "file" } else { "files" };
-            let size = format_bytes(self.selection.byte_count);
-            let further = if self.has_further_items { " and those of further items" } else { "" };
-            let names = if self.unsent_names.is_some() { " and the names around them" } else { "" };
-            output::note(
-                Code::Sending,
-                &format!(
-                    "sending {} {files} ({size}){further}{names} to the cluster {}, whose members can read them",
-                    paths.len(),
-                    self.cluster_name
-                ),
-            );
+            output::note(Code::Sending, &self.announcement(paths.len()));
         }
         let mut left_out = Vec::from_iter(std::mem::take(&mut self.selection.left_out));
         left_out.retain(|entry| self.noted.insert(entry.clone()));
@@ -179,6 +171,25 @@ impl Upload {
         let list = Node::File { file: client.put_bytes(list).or_fail()?, length };
         let tree = client.put_folder(&self.root(list)?).or_fail()?.file;
         Ok(*self.tree.insert(tree))
+    }
+
+    /// Returns the one line that says what goes where, and what tasks find changed there.
+    fn announcement(&self, file_count: usize) -> String {
+        let files = if file_count == 1 { "file" } else { "files" };
+        let size = format_bytes(self.selection.byte_count);
+        let further = if self.has_further_items { " and those of further items" } else { "" };
+        let names = if self.unsent_names.is_some() { " and the names around them" } else { "" };
+        let mut line = format!(
+            "sending {file_count} {files} ({size}){further}{names} to the cluster {}, whose members can read them",
+            self.cluster_name
+        );
+        if self.selection.passed_over().filter_map(Path::file_name).any(is_hidden) {
+            line += "; hidden files that are not named stay here";
+        }
+        if self.has_respelled_items {
+            line += "; tasks get absolute items as relative paths";
+        }
+        line
     }
 
     /// Returns the content of [`UNSENT_LIST`], and names the folders of which it lacks a part.

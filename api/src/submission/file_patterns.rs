@@ -21,7 +21,18 @@ pub(crate) fn matches(pattern: &str) -> Result<Vec<PathBuf>> {
 
 /// Returns the files of a pattern of `--each-file`, with a note. One with a wildcard may have none.
 pub fn files_like(pattern: &str) -> Result<(Vec<PathBuf>, Option<String>)> {
-    let files = if pattern.contains(WILDCARDS) { any_matches(pattern)? } else { matches(pattern)? };
+    // The released `submit` takes the caret for a letter.
+    let pattern =
+        &if Path::new(pattern).exists() { pattern.to_owned() } else { pattern.replace("[^", "[!") };
+    // Bash would find files for these, so their lack says nothing about the folder.
+    let is_unknown = pattern.ends_with("**")
+        || pattern.contains("[:")
+        || pattern
+            .split('{')
+            .skip(1)
+            .any(|rest| rest.split('}').take(1).any(|it| it.contains("..")));
+    let may_be_empty = pattern.contains(WILDCARDS) && !is_unknown;
+    let files = if may_be_empty { any_matches(pattern)? } else { matches(pattern)? };
     let of_none = files.is_empty().then(|| wrong(pattern, "matches no file").to_string());
     Ok((files, of_none.or_else(|| note_of_namesake(pattern))))
 }

@@ -9,6 +9,7 @@ use terminal::failure::Failure;
 use super::{EventLoop, OpenJob};
 use crate::journal::neighbours::Neighbours;
 use crate::journal::{History, Journals};
+use crate::sharing::Sharing;
 use crate::site::Kind;
 use crate::tasks::Task;
 
@@ -34,7 +35,7 @@ impl EventLoop<'_> {
             self.site.select_again()?;
         }
         neighbours.begin_after(&mut history);
-        self.neighbours = Some(neighbours);
+        self.sharing = Some(Sharing::with(neighbours));
         self.check_held(&mut history)?;
         // The user decides about their files. Another attempt would write over them.
         self.unfetched.drain(..).for_each(|key| history.add_done(key));

@@ -47,6 +47,8 @@ struct Neighbour {
     last_job: JobId,
     /// The items of its open jobs that are not done.
     claims: HashMap<Key, Vec<Claim>>,
+    /// The jobs whose claims never end. Another attempt would write over the files that were in the way.
+    set_aside: BTreeSet<JobId>,
 }
 
 struct Claim {
@@ -144,7 +146,7 @@ impl Neighbours {
 
     /// Returns true if a neighbour is still at work on a task that this run has left out.
     pub(crate) fn is_any_awaited(&self) -> bool {
-        self.runs.values().any(|run| !run.has_ended && run.awaited().next().is_some())
+        self.runs.values().any(Neighbour::is_awaited)
     }
 
     /// Returns what this run has left out, and is neither done nor free.
@@ -190,6 +192,7 @@ impl Neighbour {
                     *shared.done.entry(key).or_default() += 1;
                 }
             }
+            kind::SET_ASIDE => _ = self.set_aside.insert(JobId(number)),
             kind::CLOSED | kind::GIVEN_UP => self.give_back(JobId(number), shared),
             _ => {}
         }
@@ -227,6 +230,12 @@ impl Neighbour {
             self.claims.insert(key, claims);
         }
         Some(oldest)
+    }
+
+    fn is_awaited(&self) -> bool {
+        let is_open =
+            |claim: &Claim| claim.awaited.is_some() && !self.set_aside.contains(&claim.job);
+        !self.has_ended && self.claims.values().flatten().any(is_open)
     }
 
     fn awaited(&self) -> impl Iterator<Item = &Group> {

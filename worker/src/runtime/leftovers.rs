@@ -17,7 +17,7 @@ use node::clock::time_of_day;
 use node::descriptors::path_of;
 use node::pattern::Pattern;
 use parking_lot::Mutex;
-use proto::description::FOR_GET_VARIABLE;
+use proto::description::{FOR_GET_VARIABLE, PlaceholderValues};
 use proto::ids::JobId;
 use proto::limits::TREE_DEPTH;
 use rustix::fs::OFlags;
@@ -42,6 +42,8 @@ pub(super) struct Leftovers {
     started_at: SystemTime,
     may_be_resumed: bool,
     patterns: String,
+    /// The beginnings of the hidden names that the task may make of its values, as `.5` or `.sample1`.
+    own_names: Vec<Vec<u8>>,
     /// `None` if the job has another use for such files, or names those that it wants.
     warned: Option<WarnedJobs>,
 }
@@ -50,6 +52,7 @@ impl Leftovers {
     /// Call this just before the task starts.
     pub(super) fn new(
         spec: &JobSpec,
+        values: &PlaceholderValues,
         searched: PathBuf,
         original: Option<PathBuf>,
         warned: WarnedJobs,
@@ -64,7 +67,11 @@ impl Leftovers {
             // A write in the same tick would pass for the worker's own copying.
             std::thread::sleep(2 * FILE_CLOCK_TICK.to_std());
         }
+        let hidden =
+            |(_, value): (&str, &[u8])| [b".", value.strip_prefix(b".").unwrap_or(value)].concat();
+        let values = patterns.into_iter().flat_map(|_| values.places());
         Leftovers {
+            own_names: values.map(hidden).filter(|name| name != b".").collect(),
             job: spec.job,
             searched,
             original,
@@ -90,7 +97,9 @@ impl Leftovers {
         let is_selected = |path: &Path| {
             // A hidden folder beside the results is most often a program's cache.
             takes_all && path.parent() == Some(Path::new("")) && self.searched.join(path).is_file()
-                || patterns.iter().any(|it| it.selects(path.as_os_str().as_bytes()))
+                || [path.as_os_str().as_bytes(), &self.unhidden(path)]
+                    .iter()
+                    .any(|path| patterns.iter().any(|pattern| pattern.selects(path)))
         };
         let mut wanted = Vec::new();
         self.search(&is_selected, |path, found| {
@@ -139,7 +148,9 @@ impl Leftovers {
                 let name = entry.file_name();
                 let path = folder.join(&name);
                 // Programs keep their caches under such names.
-                let is_cache = name.as_bytes().starts_with(b".") && !is_selected(&path)
+                let is_cache = name.as_bytes().starts_with(b".")
+                    && !self.is_own(name.as_bytes())
+                    && !is_selected(&path)
                     || name == "__pycache__";
                 if is_cache || self.original.is_none() && path.as_os_str().as_bytes() == OUTPUTS {
                     continue;
@@ -155,6 +166,18 @@ impl Leftovers {
             }
         }
         Ok(None)
+    }
+
+    fn is_own(&self, name: &[u8]) -> bool {
+        self.own_names.iter().any(|start| name.starts_with(start))
+    }
+
+    /// Returns a path in which wildcards match the task's own hidden names.
+    fn unhidden(&self, path: &Path) -> Vec<u8> {
+        let names = path.iter().map(OsStrExt::as_bytes);
+        let visible =
+            |name: &[u8]| [if self.is_own(name) { &b"_"[..] } else { b"" }, name].concat();
+        Vec::from_iter(names.map(visible)).join(&b'/')
     }
 
     fn is_of_task(&self, path: &Path, found: &Metadata) -> bool {

@@ -150,7 +150,7 @@ impl Setup {
         let is_attached = description.is_of_local_run() && context.attachment.is_some();
         let start = if is_attached { &Attachment::start()? } else { &options.start };
         stage.set_start(start, view, folder, cancel)?;
-        stage.watch_leftovers(task.spec, view, folder, &context.warned_jobs);
+        stage.watch_leftovers(task.spec, &places, view, folder, &context.warned_jobs);
         if options.keeps_only_changed {
             stage.record_old_files(folder, context.clock, cancel)?;
         }

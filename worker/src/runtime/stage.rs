@@ -141,6 +141,7 @@ impl Stage {
     pub(super) fn watch_leftovers(
         &mut self,
         spec: &JobSpec,
+        values: &PlaceholderValues,
         view: Option<&JobInputs>,
         folder: &TaskFolder,
         warned: &WarnedJobs,
@@ -164,7 +165,8 @@ impl Stage {
                 }
                 (Some(_), Some(changes)) => changes.to_owned(),
             };
-        self.sources.leftovers = Some(Leftovers::new(spec, searched, original, warned.clone()));
+        self.sources.leftovers =
+            Some(Leftovers::new(spec, values, searched, original, warned.clone()));
     }
 
     /// Provides the inputs, and returns `$REMUDA_INPUTS`.

@@ -65,7 +65,7 @@ fn only_what_is_meant_travels() {
         "auto",
         r#"mkdir venv .git ../elsewhere; touch venv/pyvenv.cfg .env .named plain; export A=a B=b
         echo '-----BEGIN OPENSSH PRIVATE KEY-----' >id; f() { g; }; g() { echo $A$(env | grep ^B=); }; export -f f g
-        run --env A 'ls -A | xargs; f; : id' ::: .named 2>../said; grep -c 'members can read' ../said
+        run --env A 'ls -A | xargs; f; : id' ::: .named 2>../said; grep -c 'members can read.*; hidden' ../said
         run 'd=.; touch ${d}hidden' ::: .wanted; test -e .wanted -a ! -e .hidden
         mkdir p; touch p/.in; run ls ::: p 2>&1 | grep -c "p/.in. (needs"
         run touch ::: ../outside || test ! -e ../outside
@@ -417,8 +417,21 @@ fn an_absolute_item_is_not_cut_apart_in_its_other_spelling() {
         refused() { run "$@" ::: $PWD/a.txt 2>&1 | grep -c 'give relative items' || :; }
         refused 'echo {} | cut -d/ -f2'; refused grep -F {} a.txt; refused sh stem.sh
         run 'echo {/} | cut -d. -f1' ::: $PWD/a.txt; run sh stem.sh ::: a.txt
-        run --in-place 'echo {} | cut -c1' ::: $PWD/a.txt"#,
-        "1\n1\n1\na\na\n/\n",
+        run --in-place 'echo {} | cut -c1' ::: $PWD/a.txt
+        for it in $PWD/a.txt a.txt /no/file; do run true ::: $it 2>&1 | grep -c 'as relative paths' || :; done"#,
+        "1\n1\n1\na\na\n/\n1\n0\n0\n",
+    );
+}
+
+#[test]
+fn a_waiting_resume_does_not_write_over_an_edit() {
+    prints(
+        "auto",
+        r#"echo old >a; work="touch $TOP/begun; until test -e $TOP/go; do sleep 0.05; done; echo new >{}"
+        chmod a+rwx $TOP; run "$work" ::: a & await test -e ../begun
+        run --resume "$work" ::: a 2>../said & second=$!; await grep -q waiting ../said
+        echo edit >a; touch ../go; wait $second || echo $?; wait; cat a"#,
+        "1\nedit\n",
     );
 }
 
@@ -428,7 +441,7 @@ fn a_note_names_a_program_of_the_active_venv() {
         "auto",
         r#"mkdir -p ../venv/bin; cp /bin/true ../venv/bin/cat; printf '#!/usr/bin/env cat\n' >work; chmod +x work
         notes() { VIRTUAL_ENV=$TOP/venv PATH=$TOP/venv/bin:$PATH run "$@" ::: work 2>&1 | grep -c 'in this shell' || :; }
-        notes cat; notes --in-place 'cat {} | wc'; notes ./work; notes /bin/cat; notes wc; notes --env PATH cat"#,
+        notes cat; notes --in-place 'cat {} | wc'; notes ./work; notes /bin/cat; notes grep -c cat; notes --env PATH cat"#,
         "1\n1\n1\n0\n0\n0\n",
     );
 }

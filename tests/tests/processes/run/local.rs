@@ -35,8 +35,9 @@ fn items_come_from_all_sources() {
         seq -f %040g 9000 | run -X echo | wc -w; show -m e | grep -c -e '-X gives'; show -C '||' e | grep -c 'empty text'
         touch $'\xe9.doc'; run --each-file '*.doc' echo 2>&1 | od -An -tx1 -N1; show --each-file ./ e
         run --each-file '*.none' e 2>&1 | grep -c 'no file'; run --each-file '*.none' e; run --each-file absent e || echo $?
-        ln -s nowhere a.link; show --each-file '*.link' e"#,
-        "e 1 a,e 1 b,e 2 a,e 2 b\ne x1,e y2\ne x1,e x2\ne list .\ne 1,e 5\ne 7 a,e 7 b\ne 'a b'\ne b\na | b\ne y 2\ne -1 -2,e -3\ne 1 2,e 3 4\ne f\n9000\n1\n1\n e9\ne .\n1\n2\ne a.link\n",
+        ln -s nowhere a.link; show --each-file '[^b].link' e
+        for it in '**' '[[:alpha:]]*' 's{1..2}*'; do run --each-file "$it" e || echo $?; done | xargs"#,
+        "e 1 a,e 1 b,e 2 a,e 2 b\ne x1,e y2\ne x1,e x2\ne list .\ne 1,e 5\ne 7 a,e 7 b\ne 'a b'\ne b\na | b\ne y 2\ne -1 -2,e -3\ne 1 2,e 3 4\ne f\n9000\n1\n1\n e9\ne .\n1\n2\ne a.link\n2 2 2\n",
     );
 }
 
@@ -238,46 +239,41 @@ fn slips_in_a_command_get_an_error_that_names_the_right_form() {
     );
 }
 
-#[test]
-fn a_run_prints_more_than_its_state_folder_holds_also_to_a_slow_reader() {
+/// Works like [`prints`], with the state folder on a disk of 300 MiB.
+#[track_caller]
+fn prints_with_small_state(script: &str, wanted: &str) {
     if !has(Need::Root) {
         return;
     }
     let site = Site::empty();
     let _disk = SmallDisk::mount(site.home.place().join("disk"), "300m");
-    super::project::prints(
-        &site.home,
-        "",
-        r#"export REMUDA_RUN_FOLDER=$TOP/disk
-        run -j2 'yes {} | head -c 5M' ::: {1..80} | { sleep 3; wc -c; }
+    let await_end = "while ls -d $TOP/disk/machines/*/cluster >&2; do sleep 0.2; done";
+    let script = format!("export REMUDA_RUN_FOLDER=$TOP/disk; {script}; {await_end}");
+    super::project::prints(&site.home, "", &script, wanted);
+}
+
+#[test]
+fn a_run_prints_more_than_its_state_folder_holds_also_to_a_slow_reader() {
+    prints_with_small_state(
+        r#"run -j2 'yes {} | head -c 5M' ::: {1..80} | { sleep 3; wc -c; }
         slow='test {} != 1 || test -e once || { touch once; sleep 4; exit 1; }; yes {} | head -c 5M'
         run -k -j2 --retries 1 "$slow" ::: {1..70} | wc -c
         big='yes {} | head -c 40M'; run -k --tag "$big | tr -d '\n'; echo" ::: a b | cut -c-4
         run "$big >&2; echo last >&2; false" ::: a 2>&1 | tail -n 1 | grep -o 'code 1: last'
         run --retries 1 "test -e again && echo few || { touch again; $big; false; }" ::: a
-        find $TOP/disk -path '*/streams/*' | wc -l
-        while ls -d $TOP/disk/machines/*/cluster >&2; do sleep 0.2; done"#,
+        find $TOP/disk -path '*/streams/*' | wc -l"#,
         "419430400\n367001600\na\taa\nb\tbb\ncode 1: last\nfew\n0\n",
     );
 }
 
 #[test]
 fn a_run_fails_if_the_output_that_waits_for_its_turn_fills_the_disk() {
-    if !has(Need::Root) {
-        return;
-    }
-    let site = Site::empty();
-    let _disk = SmallDisk::mount(site.home.place().join("disk"), "300m");
-    super::project::prints(
-        &site.home,
-        "",
-        r#"export REMUDA_RUN_FOLDER=$TOP/disk
-        fill='until test -e b; do sleep 0.05; done; fallocate -l $(($(df -k --output=avail ../disk | tail -1) - 20000))k ../disk/full
+    prints_with_small_state(
+        r#"fill='until test -e b; do sleep 0.05; done; fallocate -l $(($(df -k --output=avail ../disk | tail -1) - 20000))k ../disk/full
             until remuda health --cluster local 2>&1 | grep -q "worker run-.*is full"; do sleep 0.2; done'
         work="echo {}; if test {} = a && ! test -e a; then $fill; touch a; exit 1; fi; touch {}"
         run -k -j2 --retries 1 "$work" ::: a b 2>&1 | grep -o 'no room for the output' || true
-        rm ../disk/full; run -k --resume --retries 1 "$work" ::: a b
-        while ls -d $TOP/disk/machines/*/cluster >&2; do sleep 0.2; done"#,
+        rm ../disk/full; run -k --resume --retries 1 "$work" ::: a b"#,
         "no room for the output\na\nb\n",
     );
 }
@@ -308,6 +304,21 @@ fn overlapping_runs_take_each_item_once_and_repeat_only_failures() {
 }
 
 #[test]
+fn a_waiting_resume_keeps_the_order_or_fails() {
+    prints(
+        r#"work='echo x >>{}; until test {} != 1 -o -e go; do sleep 0.05; done; echo {}'
+        overlap() {
+            rm -f go 1 2 3 ../said; remuda run -kj2 "$work" ::: 1 2 & first=$!
+            await eval 'ls $TOP/state/remuda/run/journals/*/*.out'
+            run -k --resume "$work" ::: "$@" 2>../said & second=$!; await grep -q waiting ../said
+            kill $first; wait $first || :; touch go; wait $second || grep -c 'passed its place' ../said
+        }
+        overlap 1 2; cat 2; overlap 1 3"#,
+        "1\n2\nx\n3\n1\n",
+    );
+}
+
+#[test]
 fn runs_of_one_command_may_feed_each_other() {
     prints(
         r#"up() { run --resume dirname "$@"; }
@@ -321,8 +332,11 @@ fn runs_of_one_command_may_feed_each_other() {
 fn an_item_at_another_place_is_another_task_if_its_index_counts() {
     prints(
         r#"echo 'echo $1 >part$REMUDA_INDEX' >work
-        run sh work ::: b c; run --resume sh work ::: a b c; cat part*; run --resume --dry-run sh work ::: a b c"#,
-        "a\nb\nc\n",
+        run sh work ::: b c; run --resume sh work ::: a b c; cat part*; run --resume --dry-run sh work ::: a b c
+        mkdir bin; { echo '#!/bin/sh'; cat work; } >bin/put; chmod +x bin/put; PATH=$PWD/bin:$PATH
+        for it in put $PWD/bin/put "sh $PWD/work"; do run "$it" ::: b; run --resume --dry-run "$it" ::: a b; done | wc -l
+        run -Xj2 : {#} {} ::: a b c d; run -Xj4 --resume --dry-run : {#} {} ::: a b c d"#,
+        "a\nb\nc\n6\n",
     );
 }
 

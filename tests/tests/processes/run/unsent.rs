@@ -213,11 +213,9 @@ fn a_note_names_the_hidden_files_that_a_scripts_copy_would_lack_but_no_link_on_t
         notes() { run "$@" 2>&1 | grep 'not sent' || echo none; }
         notes sh copy ::: s1; notes sh list ::: s1; ln -s ../far link; notes cat ::: link/a
         rm link; notes 'tar c d*/ >{}' ::: a.tar; notes 'tar xf {} -C . && cp -r d/s1 .' ::: a.tar | grep -c env || :
-        notes 'tar c . | wc -c; : {}' ::: a | grep -o '\.env'
-        notes 'find . -type f; : {}' ::: a | grep -o '\.env'
-        printf 'all:\n\ttar cf m.tar d\n' >Makefile; notes make ::: all | grep -o zarray"#,
+        notes 'tar c . | wc -c; : {}' ::: a | grep -o '\.env'"#,
         "note: not sent: \"./d/s1/.zarray\" (needs --include)\nnone\nnone\n\
-         note: not sent: \"./d/s1/.zarray\" (needs --include)\n0\n.env\n.env\nzarray\n",
+         note: not sent: \"./d/s1/.zarray\" (needs --include)\n0\n.env\n",
     );
 }
 

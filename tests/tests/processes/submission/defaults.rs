@@ -52,8 +52,9 @@ fn get_keeps_the_hidden_files_of_its_folders_and_those_that_it_names() {
     cluster("auto").prints(
         r#"remuda submit --get 'all/{task}/' -- sh -c 'mkdir r .cache; touch r/x r/.zarray .zgroup .cache/a' >&2
         remuda submit --get 'one/.{task}.txt' -- touch .0.txt >&2
-        remuda submit --param s=.e --get 'one/{s}.txt' -- sh -c 'touch {s}.txt # not in outputs/' >&2; find all one -type f | LC_ALL=C sort"#,
-        "all/0/.zgroup\nall/0/r/.zarray\nall/0/r/x\none/.0.txt\none/.e.txt\n",
+        remuda submit --param s=.e --get 'one/{s}.txt' -- sh -c 'touch {s}.txt # not in outputs/' >&2
+        remuda submit --param s=.5,1 --get 'one/{s}/m' -- sh -c 'mkdir {s} .cache; touch {s}/m .cache/m' >&2; find all one -type f | LC_ALL=C sort"#,
+        "all/0/.zgroup\nall/0/r/.zarray\nall/0/r/x\none/.0.txt\none/.5/m\none/.e.txt\none/1/m\n",
     );
 }
 

@@ -1,4 +1,4 @@
-//! Shares the items of a resumed run with the other runs of its command that go on.
+//! Records the tasks that a run takes, and waits for those that it has left to other runs of its command.
 
 use client::internal::Code;
 use proto::ids::JobId;
@@ -6,22 +6,23 @@ use terminal::failure::Failure;
 use terminal::output;
 
 use super::{EventLoop, PAUSE};
-use crate::journal::neighbours::Owner;
 use crate::printer::shown;
+use crate::sharing::Sharing;
 use crate::site::is_nested;
 use crate::tasks::{Group, Task};
+
+const TOO_LATE: &str =
+    "another run of this command has held it up, and -k has passed its place; --resume takes it up";
+const NOT_GIVEN_BACK: &str =
+    "another run of this command has taken it, and has left it to a later --resume";
 
 impl EventLoop<'_> {
     /// Takes out the tasks that another run has, and records the rest as this one's. Those that run are `job`.
     pub(super) fn claim(&mut self, job: JobId, tasks: &mut Vec<Task>) -> Result<(), Failure> {
         let mut lock = None;
-        if let Some(neighbours) = &mut self.neighbours {
-            lock = Some(neighbours.lock_claims()?);
-            tasks.retain_mut(|task| {
-                let owner = neighbours.assign(&task.keys, std::mem::take(&mut task.group));
-                self.is_behind_fresh_run |= owner == Owner::FreshNeighbour;
-                owner == Owner::ThisRun && !self.is_behind_fresh_run
-            });
+        if let Some(sharing) = &mut self.sharing {
+            lock = Some(sharing.neighbours.lock_claims()?);
+            tasks.retain_mut(|task| sharing.takes(task));
         }
         let held = tasks.iter().filter(|task| task.held.is_some());
         self.journal.add_to_print(held.flat_map(|task| &task.keys))?;
@@ -33,29 +34,34 @@ impl EventLoop<'_> {
         Ok(())
     }
 
-    /// Waits for the items that this run has left to others. Returns as soon as some are free again, with those.
+    /// Waits for the items that this run has left to others. Returns those that are free again, if there are any.
     pub(super) fn await_neighbours(&mut self) -> Result<Vec<Group>, Failure> {
-        if self.is_behind_fresh_run {
+        if self.sharing.as_ref().is_some_and(|sharing| sharing.is_behind_fresh_run) {
             let text = "a run without --resume is still going through these items";
             return Err(Failure::failed(text).hint("resume when it has ended"));
         }
+        let keeps_order = self.flags.keep_order;
         while !self.is_stopping()
-            && let Some(neighbours) = &mut self.neighbours
+            && let Some(Sharing { neighbours, last_number, has_waited, .. }) = &mut self.sharing
         {
             neighbours.read_on()?;
-            let free = neighbours.take_free();
+            // A run inside a task could wait for the slot that it takes.
+            let waits = neighbours.is_any_awaited() && !is_nested();
+            // With `-k`, earlier items may yet come back.
+            let mut free = if waits && keeps_order { Vec::new() } else { neighbours.take_free() };
+            for group in free.extract_if(.., |group| keeps_order && group.number < *last_number) {
+                self.tally.add_refused(&shown(&group.label()), TOO_LATE);
+            }
             if !free.is_empty() {
                 return Ok(free);
             }
-            // A run inside a task could wait for the slot that it takes.
-            if is_nested() || !neighbours.is_any_awaited() {
+            if !waits {
                 for group in neighbours.awaited() {
-                    let why = "another run of this command has taken it, and has not seen its end";
-                    self.tally.add_refused(&shown(&group.label()), why);
+                    self.tally.add_refused(&shown(&group.label()), NOT_GIVEN_BACK);
                 }
                 break;
             }
-            if !std::mem::replace(&mut self.has_awaited_neighbours, true) {
+            if !std::mem::replace(has_waited, true) {
                 self.progress.hide();
                 output::note(Code::Continues, "waiting for the items that another run has taken");
             }
