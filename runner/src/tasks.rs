@@ -1,6 +1,6 @@
 //! Groups items into tasks, leaves out those that are done, and fills in their commands.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -40,6 +40,8 @@ pub(crate) const INDEX_VARIABLE: &str = "REMUDA_INDEX";
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Group {
     pub(crate) number: u64,
+    /// For a part of a task, its place among the others.
+    pub(crate) position: usize,
     pub(crate) items: Vec<Item>,
 }
 
@@ -123,19 +125,21 @@ impl Group {
         if key_count == 1 {
             return vec![self];
         }
-        self.items
-            .into_iter()
-            .map(|item| Group { number: self.number, items: vec![item] })
-            .collect()
+        let part = |(position, item)| Group { number: self.number, position, items: vec![item] };
+        self.items.into_iter().enumerate().map(part).collect()
     }
 
     /// Puts the parts of each task together, in the order of the tasks.
-    pub(crate) fn joined(parts: Vec<Group>) -> Vec<Group> {
-        let mut by_number = BTreeMap::<u64, Vec<Item>>::new();
+    pub(crate) fn joined(mut parts: Vec<Group>) -> Vec<Group> {
+        parts.sort_by_key(|part| (part.number, part.position));
+        let mut groups = Vec::<Group>::new();
         for part in parts {
-            by_number.entry(part.number).or_default().extend(part.items);
+            match groups.last_mut().filter(|last| last.number == part.number) {
+                Some(last) => last.items.extend(part.items),
+                None => groups.push(part),
+            }
         }
-        by_number.into_iter().map(|(number, items)| Group { number, items }).collect()
+        groups
     }
 }
 
@@ -176,7 +180,7 @@ impl Tasks {
     }
 
     fn next_task(&mut self) -> Result<Option<Task>, Failure> {
-        if let Some(Group { number, mut items }) = self.returned.pop_front() {
+        if let Some(Group { number, mut items, .. }) = self.returned.pop_front() {
             self.task_count = number;
             let keys = self.undone_keys(&mut items);
             return Ok(Some(self.task_of(items, keys)));
@@ -228,7 +232,7 @@ impl Tasks {
     }
 
     fn task_of(&mut self, items: Vec<Item>, keys: Vec<Key>) -> Task {
-        let group = Group { number: self.task_count, items };
+        let group = Group { number: self.task_count, position: 0, items };
         let held = self.history.take_held(&keys);
         let mut task =
             Task { label: group.label(), index: group.number - 1, keys, held, ..Task::default() };

@@ -272,7 +272,7 @@ mod tests {
             |number: &u128| Item { values: vec![number.to_string().into()], ..Item::default() };
         neighbours.assign(
             &keys,
-            Group { number: items[0] as u64, items: items.iter().map(item).collect() },
+            Group { number: items[0] as u64, position: 0, items: items.iter().map(item).collect() },
         )
     }
 
@@ -323,6 +323,18 @@ mod tests {
         assert!(!neighbours.is_any_awaited());
         assert_eq!(labels(neighbours.take_free()), ["1", "5 6", "7"]);
         assert_eq!(labels(neighbours.awaited()), ["3"]);
+    }
+
+    #[test]
+    fn the_items_of_a_task_come_back_in_their_order() {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut neighbours, _) = resumed(&journals_in(&folder));
+        let mut other = journals_in(&folder).begin(true).unwrap();
+        submit(&mut other, 1, &[1, 2, 3, 5, 6, 7]);
+        assert_eq!(owner_of(&mut neighbours, &[7, 6, 5, 4, 3, 2, 1]), Owner::Neighbour);
+        other.give_up_job(JobId(1)).unwrap();
+        neighbours.read_on().unwrap();
+        assert_eq!(labels(neighbours.take_free()), ["7 6 5 4 3 2 1"]);
     }
 
     #[test]
