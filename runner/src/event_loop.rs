@@ -239,17 +239,16 @@ impl<'a> EventLoop<'a> {
                 self.site.expect_changes();
             }
             self.site.recount_slots(self.clock.now());
-            let batch = intake.take(self.room(intake));
+            let mut batch = intake.take(self.room(intake));
             self.site.expect_items(intake.has_unread_items());
-            match self.flags.halt {
-                // The end of a job is known at once, and that of one of its tasks within two seconds.
-                Some(_) => batch.into_iter().try_for_each(|task| self.submit(vec![task]))?,
-                None => self.submit(batch)?,
+            // The end of a job is known at once, and that of one of its tasks within two seconds.
+            let single_count =
+                if self.flags.halt.is_some() { batch.len().saturating_sub(1) } else { 0 };
+            for task in batch.drain(..single_count) {
+                self.submit(vec![task], false)?;
             }
+            self.submit(batch, intake.is_exhausted() && intake.failure.is_none())?;
             self.progress.task_count = self.tally.task_count + intake.len() as u64;
-            if intake.is_exhausted() && intake.failure.is_none() {
-                self.journal.end_items()?;
-            }
             self.attend(workers.as_deref_mut())?;
         }
         self.finish_jobs(workers)
@@ -292,15 +291,19 @@ impl<'a> EventLoop<'a> {
         if self.unfinished_count <= backlog { usize::MAX } else { 0 }
     }
 
-    fn submit(&mut self, mut tasks: Vec<Task>) -> Result<(), Failure> {
+    fn submit(&mut self, mut tasks: Vec<Task>, is_last: bool) -> Result<(), Failure> {
         for task in tasks.extract_if(.., |task| task.refusal.is_some()) {
             self.tally.add_refused(&shown(&task.label), &task.refusal.unwrap_or_default());
         }
-        if tasks.is_empty() {
+        if tasks.is_empty() && !is_last {
             return Ok(());
         }
         let job = client::new_job_id().or_fail()?;
         self.claim(job, &mut tasks)?;
+        // Another run must know that by the time it sees these tasks at work.
+        if is_last {
+            self.journal.end_items()?;
+        }
         let mut tasks = self.without_held(tasks)?;
         if tasks.is_empty() {
             return Ok(());

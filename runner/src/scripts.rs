@@ -12,7 +12,7 @@ use node::shell::{self, Reader};
 use crate::code::Code;
 use crate::functions;
 use crate::named::named_in;
-use crate::paths::program_in;
+use crate::paths::{is_of_kernel, program_in};
 
 /// A larger file is not read as a script.
 const SCRIPT_BYTES: u64 = 1 << 20;
@@ -79,7 +79,8 @@ impl CommandCode {
         let calls_of = |code: &Code| {
             let absolute = code.words().filter(|it| it.starts_with('/')).map(PathBuf::from);
             let installed = code.programs().filter_map(|name| program_in(&path, name));
-            let files = absolute.filter(|file| file.is_file()).chain(installed);
+            let files =
+                absolute.filter(|file| !is_of_kernel(file) && file.is_file()).chain(installed);
             Vec::from_iter(files.map(|file| code.call_of(file)))
         };
         let all = || self.all().chain([&line]);

@@ -22,15 +22,12 @@ pub(crate) fn matches(pattern: &str) -> Result<Vec<PathBuf>> {
 /// Returns the files of a pattern of `--each-file`, with a note. One with a wildcard may have none.
 pub fn files_like(pattern: &str) -> Result<(Vec<PathBuf>, Option<String>)> {
     // The released `submit` takes the caret for a letter.
-    let pattern =
-        &if Path::new(pattern).exists() { pattern.to_owned() } else { pattern.replace("[^", "[!") };
+    let negated = pattern.replace("[^", "[!");
+    let pattern = if Path::new(pattern).exists() { pattern } else { &negated };
+    let mut lists = pattern.split('{').skip(1).filter_map(|rest| rest.split('}').next());
     // Bash would find files for these, so their lack says nothing about the folder.
-    let is_unknown = pattern.ends_with("**")
-        || pattern.contains("[:")
-        || pattern
-            .split('{')
-            .skip(1)
-            .any(|rest| rest.split('}').take(1).any(|it| it.contains("..")));
+    let is_unknown =
+        pattern.ends_with("**") || pattern.contains("[:") || lists.any(|list| list.contains(".."));
     let may_be_empty = pattern.contains(WILDCARDS) && !is_unknown;
     let files = if may_be_empty { any_matches(pattern)? } else { matches(pattern)? };
     let of_none = files.is_empty().then(|| wrong(pattern, "matches no file").to_string());
