@@ -68,8 +68,8 @@ mod kind {
     pub(super) const SET_ASIDE: u8 = b'S';
     /// The key of a held task that this run is going to print.
     pub(super) const TO_PRINT: u8 = b'W';
-    /// The number of slots among which `-X` shares out the items.
-    pub(super) const SLOTS: u8 = b'N';
+    /// The tasks use their numbers, which their keys then hold. The record has the slots by which `-X` groups them.
+    pub(super) const NUMBERED: u8 = b'N';
     pub(super) const ALL_SUBMITTED: u8 = b'A';
     pub(super) const TICK: u8 = b'K';
     pub(super) const END: u8 = b'E';
@@ -96,9 +96,13 @@ impl Key {
         )
     }
 
-    /// Returns the key of the same items at one place of their list.
+    /// Returns the key of the same items at one place of their list. That takes its last four bytes.
     pub(crate) fn at(self, place: u64) -> Key {
-        Key::of([&self.0[..], &place.to_le_bytes()].into_iter())
+        Key::from_number(u128::from(self.number() as u64) | u128::from(place as u32) << u64::BITS)
+    }
+
+    fn place(self) -> u32 {
+        (self.number() >> u64::BITS) as u32
     }
 
     fn from_number(number: u128) -> Key {
@@ -271,8 +275,8 @@ impl Journal {
         self.add(kind::SET_ASIDE, job.0)
     }
 
-    pub(crate) fn add_slot_count(&mut self, count: usize) -> Result<(), Failure> {
-        self.add(kind::SLOTS, count as u128)?;
+    pub(crate) fn mark_as_numbered(&mut self, slot_count: usize) -> Result<(), Failure> {
+        self.add(kind::NUMBERED, slot_count as u128)?;
         self.flush()
     }
 

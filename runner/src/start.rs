@@ -68,7 +68,9 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     tasks.naming = site.naming();
     tasks.code_check = site.check_for_items();
     let mut journal = journals.begin(flags.resume)?;
-    journal.add_slot_count(site.slot_count)?;
+    if tasks.has_numbered_tasks() {
+        journal.mark_as_numbered(site.slot_count)?;
+    }
     site.writer().iter().try_for_each(|writer| journal.add_writer(writer))?;
     EventLoop::new(flags, site, journal)?.run(tasks, has_pipe, &journals)
 }

@@ -208,7 +208,7 @@ impl Tasks {
         }
     }
 
-    fn has_numbered_tasks(&self) -> bool {
+    pub(crate) fn has_numbered_tasks(&self) -> bool {
         self.uses_index || self.template.uses(|field| field == Field::TaskNumber)
     }
 
@@ -227,7 +227,8 @@ impl Tasks {
         let key = self.template.key_of(items, self.task_count);
         // An item may be a command itself.
         let is_in_item = items.iter().flat_map(Item::all).any(names_index);
-        let key = if self.uses_index || is_in_item { key.at(self.task_count) } else { key };
+        let key =
+            if self.has_numbered_tasks() || is_in_item { key.at(self.task_count) } else { key };
         Vec::from_iter((!self.history.take(key)).then_some(key))
     }
 

@@ -28,6 +28,8 @@ pub(crate) struct History {
     pub(super) jobs_of_living: Vec<JobId>,
     /// The slots of the run that began this work.
     pub(crate) slot_count: Option<usize>,
+    /// The last task that had each number, if tasks use theirs.
+    key_by_place: HashMap<u32, Key>,
     /// How much of each journal was read.
     pub(super) record_counts: BTreeMap<PathBuf, usize>,
 }
@@ -130,7 +132,7 @@ impl History {
                     let is_in_cluster = |held: &mut HeldTask| held.streams.job().is_some();
                     self.held.get_mut(&key).and_then(|all| all.pop_if(is_in_cluster));
                 }
-                kind::SLOTS => _ = self.slot_count.get_or_insert(number as usize),
+                kind::NUMBERED => _ = self.slot_count.get_or_insert(number as usize),
                 kind::ALONG => along.push(key),
                 kind::COPIED if is_trusted => {
                     let other_keys = std::mem::take(&mut along);
@@ -157,19 +159,27 @@ impl History {
         Ok(())
     }
 
-    /// Forgets what a fresh run has replaced. Returns the number of records whose files are on the disk.
+    /// Forgets what a run has replaced. Returns the number of records whose files are on the disk.
     fn undo_items(&mut self, path: &Path) -> io::Result<usize> {
         // A run that is just beginning has replaced nothing.
         let Some((first, boot)) = records(path)?.next() else { return Ok(usize::MAX) };
         let is_fresh = first != kind::RESUMED;
         let mut may_have_lost_power = boot != node::machine::id("").0;
         let mut has_all_items = false;
+        let mut is_numbered = false;
         let mut last_ticks = [0, 0];
         for (position, (kind, number)) in records(path)?.enumerate() {
             match kind {
-                kind::TASK | kind::MORE if is_fresh => {
-                    self.done.remove(&Key::from_number(number));
-                    self.held.remove(&Key::from_number(number));
+                kind::NUMBERED => is_numbered = true,
+                kind::TASK | kind::MORE => {
+                    let key = Key::from_number(number);
+                    // A task writes over what the last one with its number has written.
+                    let before = is_numbered.then(|| self.key_by_place.insert(key.place(), key));
+                    let replaced = before.flatten().filter(|before| *before != key);
+                    for undone in replaced.into_iter().chain(is_fresh.then_some(key)) {
+                        self.done.remove(&undone);
+                        self.held.remove(&undone);
+                    }
                 }
                 kind::ALL_SUBMITTED => has_all_items = true,
                 kind::TICK => last_ticks = [last_ticks[1], position],

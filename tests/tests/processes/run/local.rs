@@ -335,8 +335,10 @@ fn an_item_at_another_place_is_another_task_if_its_index_counts() {
         run sh work ::: b c; run --resume sh work ::: a b c; cat part*; run --resume --dry-run sh work ::: a b c
         mkdir bin; { echo '#!/bin/sh'; cat work; } >bin/put; chmod +x bin/put; PATH=$PWD/bin:$PATH
         for it in put $PWD/bin/put "sh $PWD/work"; do run "$it" ::: b; run --resume --dry-run "$it" ::: a b; done | wc -l
-        run -Xj2 : {#} {} ::: a b c d; run -Xj4 --resume --dry-run : {#} {} ::: a b c d"#,
-        "a\nb\nc\n6\n",
+        run -Xj2 : {#} {} ::: a b c d; run -Xj4 --resume --dry-run : {#} {} ::: a b c d
+        put() { run "$@" 'echo {} >n{#}' ::: $list; }
+        for flags in '' --resume; do list='a b' put; list='b a' put $flags; list='a b' put --resume; cat n1; done"#,
+        "a\nb\nc\n6\na\na\n",
     );
 }
 
