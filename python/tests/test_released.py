@@ -123,6 +123,13 @@ def test_a_closed_cluster_of_the_release_opens_without_loss(release, package, re
     require("userns", has_images)
 
 
+@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the stored calls need Python 3.11")
+def test_all_that_format_5_has_stored_opens_without_loss():
+    require("root", os.geteuid() == 0)
+    said = run([RELEASED / "open-data-5", find_program(), sys.executable, RELEASED / "5"])
+    assert said.endswith("\n0 differences") and "AGAIN" not in said, said
+
+
 OLD_PROGRAM = """
 import remuda
 

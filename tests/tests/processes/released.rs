@@ -171,13 +171,26 @@ fn configurations_of_every_release_are_still_accepted() {
 
 #[test]
 fn the_data_folder_of_every_format_opens_without_loss() {
-    for format in RELEASED {
-        let home = Cluster::home();
-        let data = repository(&format!("tests/released/{format}"));
-        let mut check = home.command_of(&repository("tests/released/open-data"), &[]);
-        let said = CommandOutput::of(check.arg(program()).arg(data).output().unwrap()).ok();
-        assert!(said.ends_with("\n0 differences\n"), "{said}");
+    for format in 1..=5 {
+        open("open-data", format);
     }
+}
+
+/// Their logs have a digest of the state, so the masters halt if `apply` has changed for their format.
+#[test]
+fn the_aged_cluster_of_every_format_replays_to_the_same_state() {
+    for format in 1..=4 {
+        open("open-aged", format);
+    }
+}
+
+/// Runs a script of `tests/released` on the recorded data of a format.
+fn open(script: &str, format: u32) {
+    let home = Cluster::home();
+    let data = repository(&format!("tests/released/{format}"));
+    let mut check = home.command_of(&repository(&format!("tests/released/{script}")), &[]);
+    let said = CommandOutput::of(check.arg(program()).arg(data).output().unwrap()).ok();
+    assert!(said.ends_with("\n0 differences\n"), "format {format}: {said}");
 }
 
 #[test]
