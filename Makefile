@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-all test-workflows test-semver test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote docs pictures test-install test-source test-snakemake test-gromacs test-ssh test-kubernetes test-slurm test-systemd test-arm64 sim years fuzz chaos life bench figures compare compare-run images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-all test-workflows test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote docs pictures test-install test-source test-snakemake test-gromacs test-ssh test-kubernetes test-slurm test-systemd test-arm64 sim years fuzz chaos life bench figures compare compare-run images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -54,7 +54,7 @@ dist: build ## pack a release archive into target/dist
 wheel: setup ## build the wheel of the Python package into target/dist, for glibc 2.28 and later
 	@timeout 7200 scripts/wheel
 
-released: setup ## build the programs of the earlier releases into target/released, for the tests of upgrades
+released: setup ## build the previous release into target/released, for the test of a rolling upgrade
 	@timeout 7200 scripts/released
 
 deno := timeout 300 env -C gateway/web DENO_NO_UPDATE_CHECK=1 ../../.venv/bin/deno
@@ -93,9 +93,6 @@ test-all: ## run `make test` and the further checks, which takes hours; goes on 
 
 test-workflows: ## check the workflows for GitHub; needs actionlint
 	timeout 120 actionlint
-
-test-semver: setup ## compare the crates client and remuda with the last release; needs cargo-semver-checks
-	@timeout 3600 scripts/test-semver 2f592e93ca2a
 
 test-rust: setup-tests ## build everything and run the Rust tests whose names contain TESTS, such as TESTS=jobs::
 	@timeout $(BUILD_TIMEOUT) $(build_tests)

@@ -17,7 +17,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 150
     steps:
-      # The tests of upgrades run the earlier releases, which are built from their commits.
+      # The test of a rolling upgrade runs the previous release, which is built from its commit.
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0

@@ -33,23 +33,23 @@ pub enum Need {
     Rsync,
     /// Giving one process another clock with `faketime`.
     Faketime,
-    /// The program of the release with this data format. See [`released_program`].
-    Released(u32),
+    /// The previous release. See [`released_wheel`].
+    Released,
 }
 
-/// Returns the file with the program of the release that introduced a data format: a binary packed
-/// with zstd, or a wheel.
+/// Returns the wheel of the previous release, which has its program.
 ///
-/// These files are too large for the repository. They are in the folder that `REMUDA_RELEASED`
-/// names, next to the repository, or where `make released` puts them.
+/// It is too large for the repository. It is in the folder that `REMUDA_RELEASED` names, next to the
+/// repository, or where `make released` puts it.
 #[must_use]
-pub fn released_program(format: u32) -> Option<PathBuf> {
+pub fn released_wheel() -> Option<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let usual = || vec![root.join("../shared/released"), root.join("target/released")];
     let folders = std::env::var_os("REMUDA_RELEASED").map_or_else(usual, |it| vec![it.into()]);
-    let entries = folders.iter().filter_map(|it| it.join(format.to_string()).read_dir().ok());
+    let format = proto::PREVIOUS_FORMAT.to_string();
+    let entries = folders.iter().filter_map(|it| it.join(&format).read_dir().ok());
     let mut paths = entries.flatten().flatten().map(|entry| entry.path());
-    paths.find(|it| it.ends_with("remuda.zst") || it.extension().is_some_and(|it| it == "whl"))
+    paths.find(|it| it.extension().is_some_and(|it| it == "whl"))
 }
 
 impl Need {
@@ -68,7 +68,7 @@ impl Need {
             Need::Loop => "loop",
             Need::Rsync => "rsync",
             Need::Faketime => "faketime",
-            Need::Released(_) => "released",
+            Need::Released => "released",
         }
     }
 
@@ -88,7 +88,7 @@ impl Need {
             Need::FsckErofs => runs("fsck.erofs", &["--help"]),
             Need::Erofs => runs("grep", &["-qw", "erofs", "/proc/filesystems"]),
             Need::Loop => runs("losetup", &["--find"]),
-            Need::Released(format) => released_program(format).is_some(),
+            Need::Released => released_wheel().is_some(),
             Need::Faketime => runs("faketime", &["-f", "+0", "true"]),
             Need::Rsync => runs("rsync", &["--version"]),
         }
@@ -108,7 +108,7 @@ pub fn has(need: Need) -> bool {
     let required = std::env::var("REMUDA_REQUIRE").unwrap_or_default();
     assert!(!lists(&required, need), "this machine has no {}, which is required", need.name());
     skip(match need {
-        Need::Released(_) => "program of an earlier release (make released)",
+        Need::Released => "wheel of the previous release (make released)",
         _ => need.name(),
     });
     false

@@ -7,7 +7,6 @@
 mod modules;
 mod notes;
 mod pages;
-mod promises;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};

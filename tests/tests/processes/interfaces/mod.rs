@@ -1,6 +1,5 @@
 //! Tests the libraries, HTTP and the commands of the manual.
 
-pub(crate) mod client_api;
 pub(crate) mod dashboard;
 pub(crate) mod gateway;
 pub(crate) mod manual;

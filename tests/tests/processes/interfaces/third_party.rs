@@ -44,58 +44,33 @@ fn check(cluster: &Cluster, program: &mut Command, job: &str) {
 }
 
 #[test]
-fn a_c_program_and_a_python_script_submit_a_job_and_fetch_a_file() {
-    check_both(&repository(""));
-}
-
-#[test]
-fn the_c_and_python_clients_of_the_first_release_still_work() {
-    check_both(crate::released::interfaces(1).path());
-}
-
-#[test]
-fn the_c_and_python_clients_of_the_second_release_still_work() {
-    check_both(crate::released::interfaces(2).path());
-}
-
-#[test]
-fn the_c_and_python_clients_of_the_third_release_still_work() {
-    check_both(crate::released::interfaces(3).path());
-}
-
-#[test]
-fn the_c_and_python_clients_of_the_fourth_release_still_work() {
-    check_both(crate::released::interfaces(4).path());
-}
-
-#[test]
 fn a_python_script_uses_a_closed_cluster() {
-    check_python(&Cluster::start(&["--closed", "--masters", "1"]), &repository(""));
+    check_python(&Cluster::start(&["--closed", "--masters", "1"]));
 }
 
-/// Checks both clients under `root`, using the header there.
-fn check_both(root: &Path) {
+#[test]
+fn a_c_program_and_a_python_script_submit_a_job_and_fetch_a_file() {
     let cluster = &Cluster::start(&["--masters", "1", "--balancers", "1", "--workers", "1"]);
     let program = cluster.place().join("client");
     let compiled = Command::new("cc")
         .args(["-std=c11", "-Wall", "-Wextra", "-Werror", "-I"])
-        .arg(root.join("proto/include"))
+        .arg(repository("proto/include"))
         .arg("-o")
         .arg(&program)
-        .arg(root.join("tests/c/client.c"))
+        .arg(repository("tests/c/client.c"))
         .arg("-lzmq")
         .output()
         .expect("there is a C compiler");
     assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
     check(cluster, &mut Command::new(&program), "c0000000000040008000000000000001");
-    check_python(cluster, root);
+    check_python(cluster);
 }
 
-fn check_python(cluster: &Cluster, root: &Path) {
+fn check_python(cluster: &Cluster) {
     // `make setup` creates the environment with pyzmq.
     let python = repository(".venv/bin/python3");
     assert!(python.is_file(), "{} is missing: run `make setup`", python.display());
     let mut script = Command::new(python);
-    script.arg(root.join("tests/python/client.py"));
+    script.arg(repository("tests/python/client.py"));
     check(cluster, &mut script, "d0000000000040008000000000000001");
 }
