@@ -27,7 +27,7 @@
 //!
 //! ```no_run
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let found = client::find::Surroundings::of_process(None).find()?;
+//! let found = client::find::ClusterLookup::of_process(None).find()?;
 //! let client = client::Client::connect(found.addresses)?;
 //! let file = client.put_bytes(b"some input".as_slice())?;
 //! assert_eq!(client.get_bytes(file)?, b"some input");
@@ -113,21 +113,3 @@ pub use crate::upload::{
     CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extent, Extras, InputFrom, JobTasks,
     LinesFrom, Repair, Survey, TaskList, Tasks, Work, check_program, check_script, new_job_id,
 };
-
-/// The name of [`PendingResult`] in release 0.1.0.
-pub use self::PendingResult as Begun;
-
-/// The name of [`TaskExplanation`] in release 0.1.0.
-pub use self::TaskExplanation as Explained;
-
-/// The name of [`ReferencedBlocks`] in release 0.1.0.
-pub use self::ReferencedBlocks as Referred;
-
-/// The name of [`UnderReplicated`] in release 0.1.0.
-pub use self::UnderReplicated as Lacking;
-
-/// The name of [`UnderReplicatedBlock`] in release 0.1.0.
-pub use self::UnderReplicatedBlock as LackingBlock;
-
-/// The name of [`DEFAULT_TIMEOUT`] in release 0.1.0.
-pub use self::DEFAULT_TIMEOUT as PATIENCE;

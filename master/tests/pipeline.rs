@@ -402,7 +402,6 @@ fn an_auxiliary_learns_of_its_promotion_with_its_next_renewal() {
     let reply = renew(&mut driven, BALANCER, 1);
     assert_eq!(reply.is_primary, 1);
     assert_eq!(NodeId::from(reply.auxiliary_uuid), NodeId(601));
-    assert_eq!({ reply.auxiliary_address_length }, 0, "a primary of 0.1.0 sends no `deal_mark`");
     // The primary stops renewing.
     let mut replies = Vec::new();
     for _ in 0..5 {
@@ -412,7 +411,6 @@ fn an_auxiliary_learns_of_its_promotion_with_its_next_renewal() {
     let promoted = replies.iter().position(|reply| reply.is_primary == 1).expect("a promotion");
     assert!(promoted >= 3, "the lease lasts for 900 ms");
     assert_eq!({ replies[promoted].epoch }, 2);
-    assert_eq!(replies[promoted].is_all_dealt, 1, "a successor of 0.1.0 waits for every worker");
     assert_eq!(NodeId::from(replies[promoted].auxiliary_uuid), NodeId(600));
     // The old primary was only frozen. Its epoch has ended, and it is now the auxiliary.
     let thawed = renew(&mut driven, BALANCER, 1);

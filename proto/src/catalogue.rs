@@ -31,11 +31,10 @@ use crate::messages::loss::{
     KeeperPiece, KeeperQuery, LossGiveUp, LossQuery, LossReport, LossState,
 };
 use crate::messages::node::{
-    DealMark, DealMarkReply, DrainNotice, FeedBatch, FeedPull, HeardList, HeardQuery, LeaseRenew,
-    LeaseReply, NodeDrain, NodeEntry, NodeForget, NodeForgotten, NodeList, NodeRegister,
-    NodeRegistered, RegisterActivate, RegisterActivated, RingChange, RingChanged, RingQuery,
-    RingReply, RingStatus, RingStatusQuery, RunsLost, RunsUnfinished, StorageReport, StorageTold,
-    WorkerStopped, WorkersSilent,
+    DrainNotice, FeedBatch, FeedPull, HeardList, HeardQuery, LeaseRenew, LeaseReply, NodeDrain,
+    NodeEntry, NodeForget, NodeForgotten, NodeList, NodeRegister, NodeRegistered, RegisterActivate,
+    RegisterActivated, RingChange, RingChanged, RingQuery, RingReply, RingStatus, RingStatusQuery,
+    RunsLost, RunsUnfinished, StorageReport, StorageTold, WorkerStopped, WorkersSilent,
 };
 use crate::messages::owner::{JobRank, OwnerBytes, OwnerEntry, OwnerQuery, OwnerSet, OwnerShares};
 use crate::messages::part::{
@@ -62,7 +61,7 @@ use crate::messages::summary::{
     FailureList, FailureQuery, JobSearch, JobsFound, TaskMap, TaskMapQuery,
 };
 use crate::messages::sweep::{
-    RoomClaim, RoomClaimed, RootList, RootQuery, SweepMark, SweepMarked, UploadHeld, UploadHold,
+    RoomClaim, RoomClaimed, SweepMark, SweepMarked, UploadHeld, UploadHold,
 };
 use crate::messages::task::{
     ActivityList, ActivityQuery, LocalityQuery, LocalityReply, OutputChunk, OutputPull,
@@ -157,8 +156,7 @@ catalogue! {
     0x29 ring_changed               RingChanged              master   -> client;
     0x2a ring_status_query          RingStatusQuery          reader   -> master: Read => RingStatus;
     0x2b ring_status                RingStatus               master   -> client;
-    0x2c root_query                 RootQuery                reader   -> master: Read => RootList;
-    0x2d root_list                  RootList                 master   -> client;
+    // 0x2c and 0x2d are retired.
     0x2e sweep_mark                 SweepMark                upkeep   -> master: Again => SweepMarked;
     0x2f sweep_marked               SweepMarked              master   -> client;
     // Membership, leases and grants.
@@ -175,8 +173,7 @@ catalogue! {
     0x3b feed_batch                 FeedBatch                master   -> balancer;
     0x3c runs_lost                  RunsLost                 balancer -> master;
     0x3d runs_unfinished            RunsUnfinished           master   -> balancer;
-    0x3e deal_mark                  DealMark                 balancer -> balancer;
-    0x3f deal_mark_reply            DealMarkReply            balancer -> balancer;
+    // 0x3e and 0x3f are retired.
     // Workers.
     0x40 worker_status_reply        WorkerStatusReply        master   -> worker;
     0x41 worker_heartbeat           WorkerHeartbeat          worker   -> balancer;

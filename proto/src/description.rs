@@ -321,7 +321,20 @@ impl fmt::Display for NotADescription {
 
 impl std::error::Error for NotADescription {}
 
+/// The request for CPUs that marks a question. Stored jobs have it so.
+const QUESTION_CPU_MILLI: u32 = 1;
+
 impl JobDescription {
+    /// Makes a transfer a question: a short task that runs without a slot.
+    pub fn mark_as_question(&mut self) {
+        self.cpu_milli = QUESTION_CPU_MILLI;
+    }
+
+    #[must_use]
+    pub fn is_question(&self, options: &Options) -> bool {
+        options.is_transfer && self.cpu_milli == QUESTION_CPU_MILLI
+    }
+
     /// Returns true if only the worker of one `remuda run` can execute the job.
     #[must_use]
     pub fn is_of_local_run(&self) -> bool {

@@ -28,7 +28,6 @@ pub mod name;
 pub mod proof;
 pub mod record;
 pub mod register;
-pub mod released;
 pub mod ring;
 pub mod secret;
 pub mod segment;
@@ -37,6 +36,9 @@ pub mod time;
 pub mod tree;
 pub mod wire;
 
-/// The newest data format that this version reads. Formats 1 to 4 are released, in 0.1.0 to 0.4.0,
-/// and never change. Format 5 is open until the next release.
+/// The newest data format that this version reads. Formats 1 to 5 are released, in 0.1.0 to 0.5.0,
+/// and never change. The next change of stored state raises this to 6.
 pub const FORMAT: u32 = 5;
+
+/// The data format of the previous release. Nodes that read no less run beside this version.
+pub const PREVIOUS_FORMAT: u32 = 5;

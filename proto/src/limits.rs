@@ -148,9 +148,6 @@ pub const BLOCKS_PER_QUERY: usize = 1 << 16;
 /// The maximum number of pages in a live set, enough for about 2 x 10^9 blocks.
 pub const LIVE_SET_PAGES: usize = 4096;
 
-/// The maximum number of roots in one `root_list`.
-pub const ROOTS_PER_LIST: usize = 1 << 16;
-
 /// Longest value of a register.
 pub const REGISTER_VALUE_BYTES: usize = 64 << 10;
 

@@ -419,18 +419,6 @@ wire_enum! {
 }
 
 wire_enum! {
-    /// The state of a group's auxiliary.
-    AuxiliaryState: u8 {
-        /// The state is unknown, or the group has no auxiliary.
-        Unknown = 0 "unknown",
-        /// The auxiliary is ready to take over.
-        InStep = 1 "in_step",
-        /// Only release 0.1.0 sends this: the auxiliary is unresponsive.
-        Absent = 2 "absent",
-    }
-}
-
-wire_enum! {
     /// The reason for the state of tasks. Each reason defines the meaning of the number that
     /// accompanies it.
     Reason: u8 {

@@ -424,15 +424,8 @@ impl<'a> Site<'a> {
         }
         // The notes of a submission are about the defaults of `remuda submit`.
         let checked = Flow::check(&[command], &|| Ok(self.cluster.clone()))?;
-        match checked.submit(&self.cluster, &mut RemoteBar::default()).map_err(Failure::from) {
-            // Released masters know a new setting only by its number.
-            Err(failure) if tree.is_some() && failure.text().contains("the job has setting") => {
-                Err(failure.hint(
-                    "sending the folder needs release 0.5.0; on a shared disk, --in-place works",
-                ))
-            }
-            submitted => submitted.map(drop),
-        }
+        checked.submit(&self.cluster, &mut RemoteBar::default())?;
+        Ok(())
     }
 
     fn command_of(&self, tasks: &mut [Task]) -> remuda::Result<Command> {

@@ -78,9 +78,7 @@ impl Obstacles {
     ) -> Result<()> {
         let (state, examples) = client.loss_state()?;
         let is_new = state.checked_index > *self.first_check.get_or_insert(state.checked_index);
-        let awaited = if (1..4).contains(&{ state.format }) {
-            "all masters are upgraded".to_owned()
-        } else if state.is_backing_up == 1 {
+        let awaited = if state.is_backing_up == 1 {
             "the running backup has ended".to_owned()
         } else if !is_new || state.is_incomplete == 0 {
             let is_away = |silent: Duration| silent > AWAY;

@@ -36,7 +36,7 @@ impl Job {
         let is_by_uuid = self.name.is_none() && !self.is_last;
         let is_meant = |stored: &&StoredAttempt| match attempt {
             Some(label) => label == stored.label.as_bytes() || label == b"last",
-            // As in release 0.3.0, a UUID still gives its own outcome while no retry has another.
+            // A UUID gives its own outcome while no retry has another.
             None => is_by_uuid && stored.part == self.id && stored.other.is_none(),
         };
         match stored.iter().rfind(is_meant) {

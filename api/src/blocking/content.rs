@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::cluster::Cluster;
 use super::files::{check_name, is_link};
 use super::outputs::cut;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, Result};
 use crate::requests::source::{Root, Source, task_and_path};
 use crate::requests::transfer::Stored;
 
@@ -31,7 +31,7 @@ pub struct Content {
 impl Cluster {
     /// Opens a stored file, or an output of a task.
     pub fn open(&self, source: &Source) -> Result<Content> {
-        self.content(source, ErrorKind::Invalid)
+        self.content(source)
     }
 
     /// Writes a file of any size to `target`, in order. Returns a remark if a part of a task's
@@ -43,8 +43,7 @@ impl Cluster {
         {
             return running.read_into(target).map(|()| Vec::new());
         }
-        // The exit codes of `remuda cat` are released.
-        let content = self.content(source, ErrorKind::Other)?;
+        let content = self.content(source)?;
         content.read_into(0..u64::MAX, target)?;
         Ok(content.cut.into_iter().chain(content.notes).collect())
     }
@@ -81,8 +80,7 @@ impl Cluster {
         Ok(Stored { file: pointer.file.to_uuid(), notes: Vec::new() })
     }
 
-    /// `kind` is that of the error for a folder or a link.
-    fn content(&self, source: &Source, kind: ErrorKind) -> Result<Content> {
+    fn content(&self, source: &Source) -> Result<Content> {
         let mut notes = Vec::new();
         let (stored, cut) = if let Root::Job(job) = &source.root {
             let job = self.job(job)?;
@@ -95,7 +93,7 @@ impl Cluster {
             if let (OutputContent::Packed(target), OutputKind::Link) =
                 (&output.content, output.kind)
             {
-                return Err(is_link(kind, target));
+                return Err(is_link(target));
             }
             let cut = cut(&output);
             (output.content, cut)
@@ -105,10 +103,10 @@ impl Cluster {
                     (OutputContent::File { file, length: length.unwrap_or(u64::MAX) }, None)
                 }
                 Resolved::Folder(_) => {
-                    return Err(Error::new(kind, format!("{:?} is a folder", source.to_string()))
+                    return Err(Error::invalid(format!("{:?} is a folder", source.to_string()))
                         .with_hint("list it: remuda ls SOURCE; or fetch it: remuda get SOURCE"));
                 }
-                Resolved::Link(target) => return Err(is_link(kind, &target)),
+                Resolved::Link(target) => return Err(is_link(&target)),
             }
         };
         Ok(Content { cluster: self.clone(), stored, cut, notes })

@@ -181,7 +181,7 @@ impl Cluster {
                 refuse_used(&to)?;
                 client.get_folder(&folder, &to, &mut |it| progress(Transferred::of_folder(it)))?;
             }
-            Resolved::Link(target) => return Err(is_link(ErrorKind::Other, &target)),
+            Resolved::Link(target) => return Err(is_link(&target)),
         }
         Ok(Notes::default())
     }
@@ -256,11 +256,11 @@ pub(super) fn refuse_used(to: &Path) -> Result<()> {
 }
 
 /// Returns the error for a symbolic link in place of a file.
-pub(super) fn is_link(kind: ErrorKind, target: &[u8]) -> Error {
+pub(super) fn is_link(target: &[u8]) -> Error {
     let target = String::from_utf8_lossy(target);
     let text =
         format!("this is a symbolic link to {target:?}; links in stored folders are not followed");
-    Error::new(kind, text).with_hint("use the path of the link's target, or get the whole folder")
+    Error::invalid(text).with_hint("use the path of the link's target, or get the whole folder")
 }
 
 fn already_stored(report: &PutReport) -> Option<String> {

@@ -128,7 +128,7 @@ impl Job {
         }
         let client = self.client();
         let owner = self.summary()?.owner;
-        // Old masters cannot answer the further questions, and a remark must not stop a command.
+        // A remark must not stop a command.
         let Ok(own) = self.cluster.own_name() else { return Ok(None) };
         if client.user_of(&owner) == client.user_of(&own) {
             return Ok(self.project_note());

@@ -14,7 +14,7 @@ use super::cluster::Cluster;
 use super::files::{check_name, is_link, refuse_used};
 use super::job::Job;
 use super::running_files::SNAPSHOT;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, Result};
 use crate::requests::source::{Root, Source, task_and_path};
 use crate::requests::transfer::{Stored, Transferred};
 use crate::view::Entry;
@@ -52,7 +52,7 @@ impl Cluster {
                 let length = length.map_or_else(|| client.file_length(file), Ok)?;
                 (Pointer { is_tree: false, file, length }, mode)
             }
-            (_, Resolved::Link(target)) => return Err(is_link(ErrorKind::Invalid, &target)),
+            (_, Resolved::Link(target)) => return Err(is_link(&target)),
         };
         // Its old name may be gone, and garbage collection may have taken some of it.
         client.keep(&pointer.into())?;
@@ -139,7 +139,7 @@ impl Job {
         };
         match &output.content {
             OutputContent::Packed(target) if output.kind == OutputKind::Link => {
-                return Err(is_link(ErrorKind::Other, target));
+                return Err(is_link(target));
             }
             // A device such as /dev/stdout must not be replaced.
             OutputContent::Packed(bytes)

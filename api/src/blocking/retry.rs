@@ -1,7 +1,7 @@
 //! Submits retries.
 
 use client::internal::Code;
-use client::{Client, Lock, LockMode, Notes, RetryDraft};
+use client::{Client, Lock, LockMode, LockStatus, Notes, RetryDraft};
 use proto::description::{DEFAULT_CPU_MILLI, Start, THREADS_VARIABLE, WORKDIR_INPUT};
 use proto::ids::{FileId, JobId};
 use proto::time::Duration;
@@ -16,11 +16,16 @@ use crate::submission::name_inputs;
 /// The longest wait for another retry of the same job. The lock of one that has died expires sooner.
 const TURN_WAIT: Duration = Duration::from_secs(30);
 
-/// Keeps other retries of a job from being submitted while the lock lives. A retry also works without it,
-/// because masters of 0.1.0 have no locks, and anybody may hold one.
-fn take_turn(client: &Client, job: JobId) -> Option<Lock> {
-    let lock = client.begin_lock(&format!("retry of job {job}"), LockMode::Exclusive).ok()?;
-    lock.wait_for(TURN_WAIT).ok().map(|_| lock)
+/// Keeps other retries of a job from being submitted while the lock lives. Two at once would both
+/// choose the same tasks.
+fn take_turn(client: &Client, job: JobId) -> Result<Lock> {
+    let name = format!("retry of job {job}");
+    let lock = client.begin_lock(&name, LockMode::Exclusive)?;
+    if !matches!(lock.wait_for(TURN_WAIT)?, LockStatus::Held { .. }) {
+        return Err(Error::failed(format!("another retry of job {job} is being submitted"))
+            .with_hint("try again when it has ended"));
+    }
+    Ok(lock)
 }
 
 /// # Retrying
@@ -90,7 +95,7 @@ impl Job {
             notes.extend(self.checkpoint_notes(&draft)?);
         }
         // Another retry may have taken these tasks while this one has waited, or sent its files.
-        let turn = take_turn(&client, whole.id());
+        let turn = take_turn(&client, whole.id())?;
         if self.whole()?.before(job).parts().len() != whole.parts().len() {
             drop(turn);
             return self.submit_retry(retry);

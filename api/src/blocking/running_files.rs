@@ -78,7 +78,7 @@ impl RunningPath<'_> {
         let arrived = beside.path.join("new");
         match &files[..] {
             [RunningFile { path, target: Some(target), .. }] if path == self.path => {
-                return Err(is_link(ErrorKind::Other, target));
+                return Err(is_link(target));
             }
             [file] if file.path == self.path => self.write(file, &arrived)?,
             _ => {

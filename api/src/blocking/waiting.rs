@@ -86,13 +86,6 @@ impl Job {
         let all = stuck.task_count;
         let how = if stuck.state == JobState::Failed { "failed" } else { "was cancelled" };
         let [own, other] = [self, &other].map(Job::label);
-        if missing == 0 {
-            let text = format!(
-                "job {own} waits for job {other}, whose retries add up only for masters of 0.4.0"
-            );
-            return Err(Error::new(ErrorKind::Unsuccessful, text)
-                .with_hint(format!("all its tasks are done: remuda release {own}")));
-        }
         let text =
             format!("job {own} waits for job {other}, which {how}: {missing} of {all} tasks");
         Err(Error::new(ErrorKind::Unsuccessful, text).with_hint(format!(

@@ -22,7 +22,6 @@ use super::request::FlowFile;
 use super::run::FlowRun;
 use super::step::Step;
 use super::table::Role;
-use crate::admin::backup::data_format;
 use crate::blocking::Cluster;
 use crate::error::{Error, ErrorKind, Result};
 use crate::remote::Watcher;
@@ -30,9 +29,6 @@ use crate::submission::CheckedCommand;
 
 /// How often a plan is made again, because results that it builds on have gone meanwhile.
 const PLANS: usize = 20;
-
-/// The first data format whose masters and workers know steps.
-const FORMAT: u32 = 5;
 
 /// A flow that has passed all checks that need no cluster.
 #[derive(Debug)]
@@ -150,10 +146,6 @@ impl CheckedFlow {
         watcher: &mut dyn Watcher,
     ) -> Result<(FlowRun, Vec<PlannedStep>)> {
         let client = &cluster.client().protecting();
-        if data_format(client)? < FORMAT {
-            return Err(Error::failed(format!("flows need data format {FORMAT}"))
-                .with_hint("upgrade all masters"));
-        }
         // Of two submissions, the one that has read the files later must be the last.
         let _lock = self.project.lock("submit")?;
         let round = client.sweep_round()?;

@@ -61,11 +61,10 @@ impl Transfers<'_> {
         let reference = Reference::parse(text)?;
         let (digest, processor) = match reference.digest.clone() {
             Some(digest) => (Some(digest), self.ask(remote, &Order::NameProcessor)?),
-            None => match self.ask::<Identity>(remote, &Order::Identify(text.into())) {
-                // Workers of 0.3.0 do not know this order.
-                Err(Error::Failed(_) | Error::Refused(_)) => Default::default(),
-                answer => answer?.map_err(Error::Failed)?,
-            },
+            None => {
+                let identity: Identity = self.ask(remote, &Order::Identify(text.into()))?;
+                identity.map_err(Error::Failed)?
+            }
         };
         let Some(digest) = digest else { return self.ask(remote, &Order::Resolve(text.into())) };
         let pinned = format!("{reference}@{digest}");

@@ -47,15 +47,9 @@ pub struct CheckedCommand {
     _stdin_file: Option<Arc<File>>,
     /// Keeps the finished imports on storage while the rest of the flow is uploaded.
     pub(super) protecting: Option<Arc<Client>>,
-    /// The variables that were added without the caller's wish.
-    pub(super) implied: Vec<&'static str>,
     /// The local file of its lines.
     pub(super) list: Option<PathBuf>,
 }
-
-// Release 0.4.0 has these traits. The client inside is only a handle to another thread.
-impl std::panic::UnwindSafe for CheckedCommand {}
-impl std::panic::RefUnwindSafe for CheckedCommand {}
 
 impl CheckedCommand {
     /// Returns the number of tasks.
@@ -135,7 +129,7 @@ impl ResolvedCommand {
         extras.has_exact_rows = command.has_exact_rows;
         extras.labels.program.clone_from(&command.script_name);
         self.set_fields(&mut draft.settings, &mut extras.options)?;
-        let implied = self.set_variables(&mut draft.settings, &mut extras.options);
+        self.set_variables(&mut draft.settings, &mut extras.options);
         draft.tasks = self.draft_tasks()?;
         let mut pending = self.set_inputs(&mut draft, &mut extras.options)?;
         self.set_start(&mut draft, &mut extras.options)?;
@@ -183,7 +177,6 @@ impl ResolvedCommand {
             front_end: command.front_end,
             _stdin_file: command.stdin_file.clone(),
             protecting: None,
-            implied,
             list: self.list.clone(),
         })
     }
@@ -354,7 +347,7 @@ impl ResolvedCommand {
         }
         options.is_transfer = self.command.is_transfer;
         if self.command.is_question {
-            proto::released::mark_as_question(job);
+            job.mark_as_question();
         }
         job.name = self.command.name.clone().unwrap_or_default();
         job.retry = self.command.chosen.clone().map(|tasks| Retry { job: JobId(0), tasks });
@@ -363,7 +356,7 @@ impl ResolvedCommand {
     }
 
     /// Sets the environment. Returns the names of the variables that it has added by itself.
-    fn set_variables(&self, job: &mut JobDescription, options: &mut Options) -> Vec<&'static str> {
+    fn set_variables(&self, job: &mut JobDescription, options: &mut Options) {
         for (name, value) in self.command.variables.iter().cloned() {
             match value.into_string() {
                 Ok(value) => job.environment.push((name, value)),
@@ -380,16 +373,13 @@ impl ResolvedCommand {
         let threads =
             (self.command.settings.cpu_milli() == Some(DEFAULT_CPU_MILLI)).then(|| "1".to_owned());
         let umask = (mask != DEFAULT_UMASK).then(|| format!("{mask:03o}"));
-        let mut implied = Vec::new();
         for (name, value) in [(THREADS_VARIABLE, threads), (UMASK_VARIABLE, umask)] {
             let is_free = !matches!(self.command.program, Program::Noop(_))
                 && self.command.variables.iter().all(|(given, _)| given != name);
             if let Some(value) = value.filter(|_| is_free) {
                 job.environment.push((name.to_owned(), value));
-                implied.push(name);
             }
         }
-        implied
     }
 
     fn draft_tasks(&self) -> Result<client::Tasks> {

@@ -92,7 +92,7 @@ impl Resolver<'_> {
                 continue;
             }
             partly_read.push(found.original);
-            // Masters before 0.4.0 do not wait for retries by themselves.
+            // Reuse hashes the awaited jobs, and stored ones name the newest retry too.
             for job in [found.job].into_iter().chain(found.newest_retry) {
                 dependencies.after.insert(Awaited { job, is_any_end: true });
                 partly_read.push(job);

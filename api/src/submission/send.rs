@@ -8,12 +8,12 @@ use client::{CheckedDraft, ClientError, EarlierJobs, Notes};
 use node::display::{format_bytes, span};
 use proto::description::{DEFAULT_CPU_MILLI, Options};
 use proto::ids::JobId;
-use proto::status::{ErrorCode, Reason};
+use proto::status::Reason;
 
 use super::plan::CheckedCommand;
 use super::store::StoredCommand;
 use crate::blocking::{Cluster, Job};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{ErrorKind, Result};
 use crate::front_end::FrontEnd;
 use crate::options::Settings;
 use crate::requests::transfer::Transferred;
@@ -44,33 +44,6 @@ impl StoredCommand {
     }
 }
 
-impl CheckedCommand {
-    /// Prepares another try after a refusal, or fails.
-    fn recover(&mut self, error: ClientError) -> Result<()> {
-        match error.code() {
-            // This process was away so long that some of the upload may have been deleted.
-            _ if error.is_lapsed() => {}
-            // Earlier releases left the replicas out of the description.
-            Some(ErrorCode::JobDiffers) if self.draft.remove_replicas() => {
-                let text =
-                    "the job exists already, and its outputs have the default number of replicas";
-                self.notes.push(Code::KeptSettings, [text.to_owned()]);
-            }
-            // Version 0.1.0 may have submitted the same job without these variables.
-            Some(ErrorCode::JobDiffers) if !self.implied.is_empty() => {
-                for name in self.implied.drain(..) {
-                    self.draft.remove_variable(name);
-                }
-            }
-            Some(ErrorCode::UnknownType) => {
-                return Err(Error::from(error).with_hint("upgrade all masters to 0.4.0"));
-            }
-            _ => return Err(error.into()),
-        }
-        Ok(())
-    }
-}
-
 /// # Submitting in steps
 impl Cluster {
     /// Submits a job that was checked before, and reports the progress of its uploads.
@@ -96,7 +69,9 @@ impl Cluster {
             notes = stored.notes;
             match accepted {
                 Ok(plan) => break plan,
-                Err(error) => command.recover(error)?,
+                // This process was away so long that some of the upload may have been deleted.
+                Err(error) if error.is_lapsed() => {}
+                Err(error) => return Err(error.into()),
             }
         };
         let job = plan.job;

@@ -51,7 +51,7 @@ impl Balancer {
                 }
             }
             LeaseReply::TYPE => {
-                let (reply, [_]) = record.open::<LeaseReply, 1>()?;
+                let reply = record.read::<LeaseReply>()?;
                 self.on_lease(now, request, &reply);
             }
             FeedBatch::TYPE => {

@@ -5,9 +5,7 @@
 
 use proto::access::OwnerId;
 use proto::description::Start;
-use proto::description::{
-    DEFAULT_CPU_MILLI, FOR_GET_VARIABLE, FullDescription, JobDescription, Options, Runtime,
-};
+use proto::description::{DEFAULT_CPU_MILLI, FullDescription, JobDescription, Options, Runtime};
 use proto::ids::{Epoch, Incarnation, JobId, LogIndex, RequestId};
 use proto::messages::job::JobSubmit;
 use proto::messages::node::{FeedBatch, FeedItem, FeedPull};
@@ -162,26 +160,13 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     let options = full.as_ref().map(FullDescription::options).unwrap_or_default();
     let owner = full.as_ref().map_or(OwnerId::NONE, |it| OwnerId::of(&it.description.owner));
     let format = full.as_ref().map_or(0, |it| it.settings.format());
-    // Workers before 0.4.0 pass on a cut standard output, and let software replace the job's variables.
-    let has_variables = full.as_ref().is_ok_and(|it| !it.description.environment.is_empty());
-    let is_at_risk =
-        !options.results.is_empty() || has_variables && (options.has_image || options.has_conda);
     if full.as_ref().is_ok_and(|it| matches!(it.description.runtime, Runtime::Mark { .. })) {
         tasks.walk = Some(item.job_uuid.into());
     }
     let job = full.as_ref().ok().map(|it| &it.description);
-    if submit.task_count == 1 && job.is_some_and(|job| proto::released::is_question(job, &options))
-    {
+    if submit.task_count == 1 && job.is_some_and(|job| job.is_question(&options)) {
         tasks.questions.insert(item.job_uuid.into());
     }
-    // A worker before 0.5.0 discards the files that only `--get` names.
-    let keeps_for_get =
-        job.is_some_and(|job| job.environment.iter().any(|(name, _)| name == FOR_GET_VARIABLE));
-    let wanted_format = match is_at_risk {
-        _ if keeps_for_get => 5,
-        true => 4,
-        false => 0,
-    };
     let time_limit = job.and_then(|job| job.time_limit);
     let has_entries = job.is_some_and(|job| job.inputs.iter().any(|it| !it.entry.is_empty()));
     let fetches_ahead = has_entries || options.results.iter().any(|it| it.is_per_task());
@@ -221,8 +206,7 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         is_in_place: matches!(options.start, Start::InPlace(_)),
         is_preemptible: options.is_preemptible,
         time_limit,
-        format: format.max(wanted_format),
-        waits_for_format: format > 3,
+        format,
     };
     let range = item.first_task..item.first_task.saturating_add(item.task_count);
     tasks.grant(&granted, &range, LogIndex(item.index));

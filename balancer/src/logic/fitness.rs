@@ -124,13 +124,7 @@ impl Balancer {
         size: MemorySize,
     ) -> BTreeMap<NodeId, Avoidance> {
         let mut avoided = self.unfit(now, job, size);
-        let mut old = self.workers.older_than(job.format).peekable();
-        let reads = |(worker, _)| self.workers.reads(worker, job.format);
-        if old.peek().is_some()
-            && (job.waits_for_format || self.workers.fitting(now, job).any(reads))
-        {
-            avoided.extend(old.map(|it| (it, Avoidance::TooOld)));
-        }
+        avoided.extend(self.workers.older_than(job.format).map(|it| (it, Avoidance::TooOld)));
         avoided
     }
 

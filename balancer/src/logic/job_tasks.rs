@@ -57,10 +57,8 @@ pub struct GrantedJob<'a> {
     pub is_in_place: bool,
     pub is_preemptible: bool,
     pub time_limit: Option<Duration>,
-    /// The data format that a worker should read.
+    /// The data format that a worker must read.
     pub format: u32,
-    /// True if the tasks wait while no worker reads it. Otherwise they run or fail as they did before.
-    pub waits_for_format: bool,
 }
 
 /// The state of a job that has tasks granted to this group.
@@ -121,9 +119,8 @@ pub struct JobTasks {
     /// Slots, limits, loads and `mean_us` count a batch of this many tasks as one.
     pub(super) batch_size: u64,
     pub(super) delays: Option<Box<RetryDelays>>,
-    /// See [`GrantedJob`] for these two.
+    /// See [`GrantedJob`].
     pub(super) format: u32,
-    pub(super) waits_for_format: bool,
 }
 
 /// The state of one task.
@@ -169,7 +166,6 @@ impl JobTasks {
             time_limit: job.time_limit,
             may_overlap: RangeSet::default(),
             format: job.format,
-            waits_for_format: job.waits_for_format,
             trials: Trials::default(),
             batch_size: job.batch_size,
             delays: job.retry_delay.map(|first| RetryDelays::new(first).into()),

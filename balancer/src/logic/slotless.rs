@@ -18,10 +18,7 @@ impl Balancer {
             if job.open_count() > 0 && !job.is_held {
                 let barred = self.barred(now, job, MemorySize::First);
                 let takers = self.workers.fitting(now, job).map(|it| it.0).filter(|it| {
-                    // An older worker would queue it behind its tasks.
-                    self.workers.reads(*it, 4)
-                        && !barred.contains(it)
-                        && self.workers.view(*it, epoch, &self.tasks).is_some()
+                    !barred.contains(it) && self.workers.view(*it, epoch, &self.tasks).is_some()
                 });
                 if let Some(worker) = takers.min_by_key(|it| it.0 ^ id.0) {
                     self.send_dispatch(

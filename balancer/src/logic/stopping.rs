@@ -101,6 +101,7 @@ impl Stopping {
     pub(super) fn coverage(&self, now: Instant) -> LeaseRenew {
         let lack = self.lacks_worker_since.filter(|(since, _)| now < *since + REMEMBERED);
         LeaseRenew {
+            // Masters of 0.5.0 take 0 for "all".
             known_index: self.known_index.0.max(1),
             unsure_index: lack.map_or(0, |(_, index)| index.0),
             awaits_worker: lack.is_some_and(|(since, _)| now < since + IN_PLACE_WAIT).into(),

@@ -365,7 +365,7 @@ impl Workers {
     /// Returns the workers that cannot read the jobs of a data format.
     pub(super) fn older_than(&self, format: u32) -> impl Iterator<Item = NodeId> {
         // Most jobs suit every worker, and need no search.
-        let old = self.old.keys().copied().take_while(move |_| format > 2);
+        let old = self.old.keys().copied().take_while(move |_| format > proto::PREVIOUS_FORMAT);
         old.filter(move |it| !self.reads(*it, format) && self.is_ours(*it))
     }
 

@@ -58,10 +58,7 @@ impl Client {
         let mut query = KeeperQuery::default();
         let mut bytes = Vec::new();
         loop {
-            let reply = self.ask(&query, &[]).map_err(|error| match error.code() {
-                Some(ErrorCode::UnknownType) => other_version(),
-                _ => error,
-            })?;
+            let reply = self.ask(&query, &[])?;
             let (piece, [content]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
             bytes.extend_from_slice(content);
             (query.index, query.offset) = (piece.index, bytes.len() as u64);
@@ -139,15 +136,9 @@ impl Client {
         Ok(())
     }
 
-    /// Returns the findings of the last check, with the first keepers that miss data. Masters before
-    /// 0.4.0 give zeros.
+    /// Returns the findings of the last check, with the first keepers that miss data.
     pub fn loss_state(&self) -> Result<(LossState, String), ClientError> {
-        let reply = match self.ask(&LossQuery::default(), &[]) {
-            Err(error) if error.code() == Some(ErrorCode::UnknownType) => {
-                return Ok(Default::default());
-            }
-            reply => reply?,
-        };
+        let reply = self.ask(&LossQuery::default(), &[])?;
         let (state, [examples]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
         Ok((state, String::from_utf8_lossy(examples).into_owned()))
     }

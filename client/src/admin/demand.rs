@@ -16,7 +16,7 @@ impl Client {
     /// for other jobs.
     ///
     /// # Errors
-    /// [`ClientError`]. Masters of earlier releases refuse the request with `unknown_type`.
+    /// [`ClientError`].
     pub fn demand(&self) -> Result<Vec<Demand>, ClientError> {
         let mut all = Vec::new();
         let mut first_index = 0;

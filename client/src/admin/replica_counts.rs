@@ -160,7 +160,6 @@ impl Census {
         places: &mut [Places],
     ) {
         asked.retain(|(node, _)| self.answering.contains_key(node));
-        // A node before 0.4.0 takes this for a plain query. It then raises no number of replicas.
         let ring_version = self.ring.ring.version().0;
         let query =
             BlockQuery { ring_version, replica_count: 1, is_count: 1, ..BlockQuery::default() };

@@ -25,7 +25,7 @@ use crate::files::protection::{LiveStamp, Protection};
 use crate::files::rehearsal::Rehearsal;
 use crate::files::source::plan_file;
 use crate::logic::answers::{
-    Answer, DescribedJob, JobSummary, KeyValue, NodeSummary, OutcomeRun, RootPage, SegmentTasks,
+    Answer, DescribedJob, JobSummary, KeyValue, NodeSummary, OutcomeRun, SegmentTasks,
 };
 use crate::logic::files::FilePlan;
 use crate::logic::jobs::{
@@ -120,11 +120,6 @@ impl Client {
     #[doc(hidden)]
     pub fn read_blocks_from(&mut self, source: Arc<dyn BlockSource>) {
         self.other_blocks = Some(OtherBlocks(source));
-    }
-
-    /// The name of [`Client::set_timeout`] in release 0.1.0.
-    pub fn set_patience(&mut self, timeout: Duration) {
-        self.set_timeout(timeout);
     }
 
     /// Works like [`Client::connect`], on a machine that the operator has named. The client reads
@@ -265,8 +260,7 @@ impl Client {
         self.rehearsal.is_none()
     }
 
-    /// Returns a client whose uploads only compute UUIDs, and whose [`Client::submit_once`] and
-    /// [`Client::submit_reusing`] change nothing.
+    /// Returns a client whose uploads only compute UUIDs.
     #[must_use]
     pub fn rehearsing(&self) -> Client {
         Client { rehearsal: Some(Rehearsal::default()), ..self.with_replicas(0) }
@@ -436,18 +430,6 @@ impl Client {
     pub fn learn_masters(&self, addresses: &str) {
         // A client that has stopped needs none.
         _ = self.service.tell(Command::LearnMasters(addresses.to_owned()));
-    }
-
-    /// Lists the roots after position `after`, as of one log index. If `index` is 0, starts at the
-    /// first root.
-    ///
-    /// # Errors
-    /// [`ClientError`], for example if the list must be read again from the start.
-    pub fn roots(&self, round: u64, after: u64, index: LogIndex) -> Result<RootPage, ClientError> {
-        match self.request(Request::Roots { round, after, index })? {
-            Answer::Roots(page) => Ok(page),
-            _ => Err(ClientError::OtherAnswer),
-        }
     }
 
     /// Returns the ring of storage nodes.

@@ -20,12 +20,6 @@ use serde::Deserialize;
 use crate::connection::credentials::{config_folder, joined_clusters};
 use crate::connection::private_folder;
 
-/// The name of [`ClusterAddresses`] in release 0.1.0.
-pub use self::ClusterAddresses as Found;
-
-/// The name of [`ClusterLookup`] in release 0.1.0.
-pub use self::ClusterLookup as Surroundings;
-
 /// The default folder of a local cluster.
 pub const LOCAL_FOLDER: &str = ".remuda";
 
@@ -357,14 +351,6 @@ fn find_local(folder: &Path) -> Result<ClusterAddresses, FindError> {
     let key = plan.closed.then(|| format!("{KEY_ENTRY}{}", folder.join(keys::NODE_FILE).display()));
     let addresses = masters.map(|process| process.listen).chain(key).collect();
     checked(&path, addresses, Some(folder.to_owned()))
-}
-
-/// The cluster file of an open cluster. Release 0.1.0 has this type; [`KeyFile`] also has the key.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ClusterFile {
-    /// Addresses of nodes of the cluster, `tcp://HOST:PORT`.
-    pub addresses: Vec<String>,
 }
 
 /// Reads a cluster file: `NAME.toml` in `~/.config/remuda`, or a file given by its path.

@@ -5,7 +5,6 @@ use std::marker::PhantomData;
 use proto::catalogue::Question;
 use proto::messages::job::AwaitedQuery;
 use proto::record::{Message, RecordError, Records, encode};
-use proto::status::ErrorCode;
 use proto::time::Duration;
 
 use crate::connection::blocking::{Client, PendingResult};
@@ -49,18 +48,6 @@ impl Client {
         parts: &[&[u8]],
     ) -> Result<Reply<Q::Reply>, ClientError> {
         self.begin_ask(question, parts).wait()?
-    }
-
-    /// Works like [`Client::ask`], but returns `None` if the masters are too old for the request.
-    pub(crate) fn ask_if_known<Q: Question>(
-        &self,
-        question: &Q,
-        parts: &[&[u8]],
-    ) -> Result<Option<Reply<Q::Reply>>, ClientError> {
-        match self.ask(question, parts) {
-            Err(error) if error.code() == Some(ErrorCode::UnknownType) => Ok(None),
-            reply => reply.map(Some),
-        }
     }
 
     /// Starts [`Client::ask`] without waiting for the reply.

@@ -82,7 +82,7 @@ impl Client {
         }
         let key = mode_key(&named.name);
         let found = self.keys(&key, &[], 1)?.items.into_iter().find(|it| it.key == key);
-        // A client of version 0.1.0 may have pointed the name elsewhere since.
+        // The permissions count only for the file with which they were stored.
         let mode = |it: KeyValue| it.value.strip_prefix(&*named.pointer.encode())?.try_into().ok();
         Ok(found.and_then(mode).map(u16::from_le_bytes))
     }

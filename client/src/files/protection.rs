@@ -150,8 +150,7 @@ impl Protector {
         self.state == HoldState::Sent(call)
     }
 
-    /// Handles the end of a hold's call. Masters before 0.5.0 refuse it; the replies of storage nodes
-    /// then tell the round.
+    /// Handles the end of a hold's call.
     pub(crate) fn replied(
         &mut self,
         now: Instant,

@@ -27,10 +27,6 @@ pub struct FileWriter {
     protecting: Option<Client>,
 }
 
-// Release 0.4.0 has these traits. The client inside is only a handle to another thread.
-impl std::panic::UnwindSafe for FileWriter {}
-impl std::panic::RefUnwindSafe for FileWriter {}
-
 impl FileWriter {
     /// Appends bytes. Blocks if storage is slower than the caller.
     ///

@@ -2,7 +2,7 @@
 
 use proto::ids::JobId;
 use proto::messages::job::{AwaitedJob, AwaitedQuery};
-use proto::status::{ErrorCode, JobState};
+use proto::status::JobState;
 use proto::wire::{WireUuid, bytes_of, items_of};
 
 use crate::connection::blocking::Client;
@@ -39,13 +39,8 @@ impl Client {
 
     fn ask_awaited(&self, jobs: &[JobId], is_deep: u8) -> Result<Vec<Awaited>, ClientError> {
         let jobs: Vec<WireUuid> = jobs.iter().map(|job| job.to_wire()).collect();
-        let reply = match self
-            .ask(&AwaitedQuery { is_deep, ..AwaitedQuery::default() }, &[bytes_of(&jobs)])
-        {
-            // Masters of version 0.1.0 do not support dependencies, so no job is waiting.
-            Err(error) if error.code() == Some(ErrorCode::UnknownType) => return Ok(Vec::new()),
-            reply => reply?,
-        };
+        let query = AwaitedQuery { is_deep, ..AwaitedQuery::default() };
+        let reply = self.ask(&query, &[bytes_of(&jobs)])?;
         let (_, [items]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
         let awaited = |it: &AwaitedJob| {
             Some(Awaited {

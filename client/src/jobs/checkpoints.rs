@@ -32,7 +32,7 @@ impl Client {
         &self,
         query: &CheckpointQuery,
     ) -> Result<Vec<CheckpointEntry>, ClientError> {
-        let Some(reply) = self.ask_if_known(query, &[])? else { return Ok(Vec::new()) };
+        let reply = self.ask(query, &[])?;
         let (_, [entries]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
         Ok(items_of(entries).ok_or(ClientError::OtherAnswer)?.to_vec())
     }

@@ -245,11 +245,7 @@ impl Client {
             let tasks = self.retried_tasks(part.id())?.map(|it| it.tasks).unwrap_or_default();
             let request = RetryTasks { job_uuid: part.id().to_wire(), ..RetryTasks::default() };
             match self.send_ranges(&request, &tasks) {
-                Err(it)
-                    if matches!(
-                        it.code(),
-                        Some(ErrorCode::UnknownType | ErrorCode::NotAllowed)
-                    ) => {}
+                Err(it) if it.code() == Some(ErrorCode::NotAllowed) => {}
                 sent => sent?,
             }
         }

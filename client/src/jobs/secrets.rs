@@ -40,11 +40,7 @@ impl Client {
         }
         let all = self.secret_entries().ok()?;
         let old = self.whole(job).ok()?;
-        let is_newer = |entry: &SecretEntry| match entry.since_us {
-            // Masters before 0.4.0 tell only ages. That of the job was read later, so a doubt gives a note.
-            0 => entry.age_us < old.summary().age.0,
-            since_us => since_us > old.oldest_result_us(),
-        };
+        let is_newer = |entry: &SecretEntry| entry.since_us > old.oldest_result_us();
         let newer = all.into_iter().filter(|(name, entry)| used.contains(name) && is_newer(entry));
         let names = Vec::from_iter(newer.map(|it| it.0)).join(" and ");
         (!names.is_empty()).then(|| {

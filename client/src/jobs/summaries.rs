@@ -44,7 +44,7 @@ impl Client {
     }
 
     /// Returns the first jobs with exactly this name, the newest first. It looks at `limit` jobs whose
-    /// names and owners contain these texts. Masters that cannot search name none.
+    /// names and owners contain these texts.
     #[doc(hidden)]
     pub fn jobs_named(
         &self,
@@ -53,10 +53,7 @@ impl Client {
         limit: u32,
     ) -> Result<Vec<JobSummary>, ClientError> {
         let states = Vec::from_iter(JobState::ALL.iter().map(|(state, ..)| *state));
-        let mut jobs = match self.search_jobs(&states, owner, name, LogIndex(0), limit) {
-            Err(error) if error.code() == Some(proto::status::ErrorCode::UnknownType) => Vec::new(),
-            page => page?.items,
-        };
+        let mut jobs = self.search_jobs(&states, owner, name, LogIndex(0), limit)?.items;
         jobs.retain(|job| job.name == name && job.retry_of.is_none());
         Ok(jobs)
     }

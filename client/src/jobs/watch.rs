@@ -3,24 +3,18 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use node::clock::Clock;
 use proto::ids::JobId;
 use proto::messages::job::{JobNews, JobWatch, JobsRead, SegmentRange, WatchedJob};
 use proto::record::{Record, encode};
-use proto::status::ErrorCode;
-use proto::time::{Duration, Instant};
+use proto::time::Duration;
 use proto::wire::{bytes_of, items_of};
 
 use crate::connection::blocking::{Client, PendingResult};
 use crate::connection::reply::{Reply, unreadable};
 use crate::error::ClientError;
 use crate::logic::answers::{JobSummary, SegmentTasks, read_job};
-use crate::logic::jobs::{JobSelector, NotSendable};
-use crate::logic::session::CallFailure;
+use crate::logic::jobs::NotSendable;
 use crate::results::segment_map::SegmentMap;
-
-/// The polling interval for masters of version 0.1.0, which lack `job_watch`.
-const POLL: Duration = Duration::from_millis(200);
 
 /// The changes of a job that a watch reports. Each level includes the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,9 +56,6 @@ pub struct Watch<'a> {
     client: &'a Client,
     jobs: BTreeMap<JobId, (WatchedJob, SegmentMap)>,
     asked: Option<PendingResult<Reply<JobNews>>>,
-    clock: Clock,
-    /// The earliest time for the next poll of an old master.
-    poll_due: Instant,
 }
 
 pub(crate) fn watched(job: JobId, interest: Interest) -> WatchedJob {
@@ -84,11 +75,6 @@ pub(crate) fn ranges_of(part: &[u8]) -> impl Iterator<Item = SegmentTasks> {
     })
 }
 
-fn code_of(error: &ClientError) -> Option<ErrorCode> {
-    let ClientError::Call(CallFailure::Refused { code, .. }) = error else { return None };
-    Some(*code)
-}
-
 impl Client {
     /// Watches up to 256 jobs with one request. The first update on each job arrives at once,
     /// except with [`Interest::End`].
@@ -100,13 +86,7 @@ impl Client {
             return Err(NotSendable { what: "the list of jobs to watch" }.into());
         }
         let jobs = jobs.iter().map(|&job| (job, (watched(job, interest), SegmentMap::new(job))));
-        Ok(Watch {
-            client: self,
-            jobs: jobs.collect(),
-            asked: None,
-            clock: Clock::start(),
-            poll_due: Instant(0),
-        })
+        Ok(Watch { client: self, jobs: jobs.collect(), asked: None })
     }
 
     /// Waits for the end of a job, at most for `longest` and never more than ten seconds. Unlike
@@ -121,17 +101,13 @@ impl Client {
             .map(drop)
     }
 
-    /// Returns how long the masters keep a job. Returns `None` if the job has not ended or is gone,
-    /// or if the master has version 0.1.0.
+    /// Returns how long the masters keep a job. Returns `None` if the job has not ended or is gone.
     pub fn kept(&self, job: &JobSummary) -> Result<Option<JobRetention>, ClientError> {
         if !job.state.is_final() {
             return Ok(None);
         }
         let asked = [watched(job.job, Interest::Counts)];
-        let reply = match self.ask(&JobWatch::default(), &[bytes_of(&asked)]) {
-            Err(error) if code_of(&error) == Some(ErrorCode::UnknownType) => return Ok(None),
-            reply => reply?,
-        };
+        let reply = self.ask(&JobWatch::default(), &[bytes_of(&asked)])?;
         let (news, [status, _]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
         Ok((!status.is_empty()).then_some(match news.kept_for_us {
             u64::MAX => JobRetention::UntilRemoved,
@@ -172,9 +148,7 @@ impl Watch<'_> {
     /// # Errors
     /// [`ClientError`] if a master refuses the request or its reply cannot be decoded.
     pub fn next_news(&mut self, longest: Duration) -> Result<Vec<JobUpdate>, ClientError> {
-        let pause = self.poll_due.since(self.clock.now());
-        if self.is_over() || pause > Duration::ZERO {
-            std::thread::sleep(pause.min(longest).to_std());
+        if self.is_over() {
             return Ok(Vec::new());
         }
         let asked = self.asked.get_or_insert_with(|| {
@@ -184,10 +158,8 @@ impl Watch<'_> {
         });
         let Some(reply) = asked.wait_for(longest)? else { return Ok(Vec::new()) };
         self.asked = None;
-        let news = match reply {
-            Err(error) if code_of(&error) == Some(ErrorCode::UnknownType) => self.poll()?,
-            reply => reply?.open().map(|it| self.read(it?)).collect::<Result<_, _>>()?,
-        };
+        let news: Vec<JobUpdate> =
+            reply?.open().map(|it| self.read(it?)).collect::<Result<_, _>>()?;
         for last in news.iter().filter(|news| news.is_last) {
             self.jobs.remove(&last.job);
         }
@@ -210,26 +182,6 @@ impl Watch<'_> {
         let is_last = summary.state.is_final() && news.is_more == 0;
         Ok(JobUpdate { job, summary: Some(summary), segments, is_last })
     }
-
-    /// Polls for the same updates from a master that lacks `job_watch`.
-    fn poll(&mut self) -> Result<Vec<JobUpdate>, ClientError> {
-        self.poll_due = self.clock.now() + POLL;
-        let mut all = Vec::new();
-        for (&job, (known, listed)) in &mut self.jobs {
-            match poll_job(self.client, known, listed) {
-                Ok(news) => all.extend(news),
-                // The next request waits for the masters.
-                Err(ClientError::Call(CallFailure::Unreachable { .. })) => break,
-                Err(error) => match code_of(&error) {
-                    Some(ErrorCode::NotFound | ErrorCode::Forgotten) => {
-                        all.push(JobUpdate::gone(job))
-                    }
-                    _ => return Err(error),
-                },
-            }
-        }
-        Ok(all)
-    }
 }
 
 impl JobUpdate {
@@ -238,29 +190,10 @@ impl JobUpdate {
     }
 }
 
-fn poll_job(
-    client: &Client,
-    known: &mut WatchedJob,
-    listed: &mut SegmentMap,
-) -> Result<Option<JobUpdate>, ClientError> {
-    let job = JobId::from(known.job_uuid);
-    let summary = client.status(JobSelector::Id(job))?;
-    let is_last = summary.state.is_final();
-    if is_last {
-        listed.look_again();
-    } else if !note_counts(known, &summary) {
-        return Ok(None);
-    }
-    let segments = if known.position == u64::MAX { Vec::new() } else { listed.read_new(client)? };
-    Ok(Some(JobUpdate { job, summary: Some(summary), segments, is_last }))
-}
-
-/// Records the task counts if they are watched. Returns true if they changed.
-fn note_counts(known: &mut WatchedJob, job: &JobSummary) -> bool {
-    let before = *known;
+/// Records the task counts if they are watched.
+fn note_counts(known: &mut WatchedJob, job: &JobSummary) {
     if known.ended_count != u64::MAX {
         known.ended_count = job.done_count + job.failed_count;
         known.running_count = job.running_count;
     }
-    *known != before
 }

@@ -15,7 +15,7 @@ use node::logic::numbering::Numbering;
 use node::logic::ranges::joined;
 use proto::catalogue::Question;
 use proto::description::{Retry, Runtime};
-use proto::ids::{JobId, LogIndex};
+use proto::ids::JobId;
 use proto::messages::part::{JobReuse, PartEntry, PartQuery, TaskCancel, TaskRange};
 use proto::record::Records;
 use proto::status::ErrorCode;
@@ -64,9 +64,10 @@ impl Client {
 
     /// Returns a first job with its retries, or a retry alone.
     pub fn whole(&self, job: JobId) -> Result<Lineage, ClientError> {
-        match self.parts(&[job])?.and_then(|mut parts| parts.remove(&job)) {
+        match self.parts(&[job])?.remove(&job) {
             Some(parts) => self.join_parts(parts),
-            None => self.join_parts(self.parts_from_list(job)?),
+            // This request says why the job is not listed, unless it has just been submitted.
+            None => Ok(Lineage::of(vec![plain_part(self.status(JobSelector::Id(job))?)])),
         }
     }
 
@@ -77,13 +78,11 @@ impl Client {
     }
 
     /// Works like [`Client::whole`] for the jobs of a list. A job stands alone if it has just been
-    /// forgotten, its retries cannot be read, or the masters are older than 0.4.0.
+    /// forgotten, or its retries cannot be read.
     pub fn wholes(&self, jobs: &[JobSummary]) -> Result<Vec<Lineage>, ClientError> {
         let mut all = Vec::new();
         for jobs in jobs.chunks(PAGE as usize) {
-            let mut parts = self
-                .parts(&Vec::from_iter(jobs.iter().map(|summary| summary.job)))?
-                .unwrap_or_default();
+            let mut parts = self.parts(&Vec::from_iter(jobs.iter().map(|summary| summary.job)))?;
             for job in jobs {
                 let whole = parts.remove(&job.job).and_then(|parts| self.join_parts(parts).ok());
                 all.push(whole.unwrap_or_else(|| Lineage::of(vec![plain_part(job.clone())])));
@@ -92,25 +91,22 @@ impl Client {
         Ok(all)
     }
 
-    /// Returns the position of the first of these jobs that the masters list. Those before 0.4.0 name
-    /// none.
+    /// Returns the position of the first of these jobs that the masters list.
     ///
     /// The UUIDs of reused jobs count up, and the masters remember a forgotten one only for a week.
     /// So a search looks [`Client::LOOKED_AHEAD`] further before it takes an unknown one for the end.
     pub fn first_listed(&self, jobs: &[JobId]) -> Result<Option<usize>, ClientError> {
-        let listed = self.parts(jobs)?.unwrap_or_default();
+        let listed = self.parts(jobs)?;
         Ok(jobs.iter().position(|job| listed.contains_key(job)))
     }
 
     /// See [`Client::first_listed`].
     pub const LOOKED_AHEAD: u64 = 256;
 
-    /// Maps each listed job to itself and its retries. Returns `None` for masters before 0.4.0.
-    fn parts(&self, jobs: &[JobId]) -> Result<Option<BTreeMap<JobId, Vec<Part>>>, ClientError> {
+    /// Maps each listed job to itself and its retries.
+    fn parts(&self, jobs: &[JobId]) -> Result<BTreeMap<JobId, Vec<Part>>, ClientError> {
         let jobs: Vec<_> = jobs.iter().map(|job| job.to_wire()).collect();
-        let Some(reply) = self.ask_if_known(&PartQuery::default(), &[bytes_of(&jobs)])? else {
-            return Ok(None);
-        };
+        let reply = self.ask(&PartQuery::default(), &[bytes_of(&jobs)])?;
         let (_, [entries, statuses]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
         let mut all = BTreeMap::<JobId, Vec<Part>>::new();
         for (entry, status) in
@@ -123,21 +119,7 @@ impl Client {
             }
             all.insert(part.id(), vec![part]);
         }
-        Ok(Some(all))
-    }
-
-    /// Finds the parts with requests that all releases know. It also says why a job is not listed.
-    fn parts_from_list(&self, job: JobId) -> Result<Vec<Part>, ClientError> {
-        let first = self.status(JobSelector::Id(job))?;
-        let mut retries = Vec::new();
-        let is_cut_short = first.state.is_final() && first.done_count < first.task_count;
-        let mut before = (is_cut_short || first.failed_count > 0).then_some(LogIndex(0));
-        while let Some(index) = before {
-            let page = self.jobs(index, PAGE)?;
-            before = page.next.filter(|_| page.items.iter().all(|listed| listed.job != job));
-            retries.extend(page.items.into_iter().filter(|listed| listed.retry_of == Some(job)));
-        }
-        Ok([first].into_iter().chain(retries.into_iter().rev()).map(plain_part).collect())
+        Ok(all)
     }
 
     /// Adds the numbers and outcomes of the tasks to parts, as far as they are not remembered.
@@ -269,9 +251,7 @@ impl Client {
     pub fn record_reuse(&self, job: JobId, name: &str) -> Result<bool, ClientError> {
         let reuse = JobReuse { job_uuid: job.to_wire(), ..JobReuse::default() };
         match self.ask(&reuse, &[name.as_bytes()]) {
-            Err(error)
-                if matches!(error.code(), Some(ErrorCode::UnknownType | ErrorCode::TooLarge)) =>
-            {
+            Err(error) if error.code() == Some(ErrorCode::TooLarge) => {
                 Ok(name.is_empty() || self.find_job(name).is_ok_and(|(named, _)| named == job))
             }
             reply => reply.map(|_| true),

@@ -10,7 +10,7 @@ mod tests;
 use std::fmt;
 use std::ops::Range;
 
-use proto::description::{JobDescription, NamedFile};
+use proto::description::JobDescription;
 use proto::ids::{FileId, Incarnation, JobId, LogIndex, MachineId, NodeId, RingVersion};
 use proto::limits;
 use proto::messages::job::{
@@ -19,9 +19,9 @@ use proto::messages::job::{
 };
 use proto::messages::keyspace::{KeyEntry, KeyResult};
 use proto::messages::node::{NodeEntry, NodeForgotten, RingChanged};
-use proto::messages::sweep::{Root, RootList, SweepMarked};
+use proto::messages::sweep::SweepMarked;
 use proto::record::{Message, Record, RecordError};
-use proto::status::{Cause, JobState, ProgramKind, Role, RootKind, TaskState};
+use proto::status::{Cause, JobState, ProgramKind, Role, TaskState};
 use proto::time::Duration;
 use proto::wire::{WireUuid, items_of};
 
@@ -256,23 +256,11 @@ pub enum Answer {
         index: LogIndex,
     },
     RingStatus(RingReport),
-    Roots(RootPage),
     /// The garbage collection round has a live set, or the round is over.
     Marked {
         /// Log index of the entry.
         index: LogIndex,
     },
-}
-
-/// A page of roots, the files that the masters refer to directly.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RootPage {
-    /// The log index at which all pages are read.
-    pub index: LogIndex,
-    /// The total number of roots.
-    pub total: u64,
-    /// The roots on this page.
-    pub roots: Vec<NamedFile>,
 }
 
 /// The reason why a reply is unusable.
@@ -320,7 +308,6 @@ enum Expected {
     Ring,
     RingChanged,
     RingStatus,
-    Roots,
     Marked,
 }
 
@@ -356,7 +343,6 @@ impl AnswerReader {
             Request::Ring => Expected::Ring,
             Request::ChangeRing { .. } => Expected::RingChanged,
             Request::RingStatus => Expected::RingStatus,
-            Request::Roots { .. } => Expected::Roots,
             Request::Mark { .. } => Expected::Marked,
         };
         AnswerReader { expected, jobs: Vec::new(), nodes: Vec::new(), keys: Vec::new() }
@@ -419,7 +405,6 @@ impl AnswerReader {
                 (Answer::RingChanged { version, index }, index)
             }
             Expected::RingStatus => (Answer::RingStatus(read_ring_status(record)?), LogIndex(0)),
-            Expected::Roots => read_roots(record)?,
             Expected::Marked => {
                 let index = LogIndex(record.read::<SweepMarked>()?.index);
                 (Answer::Marked { index }, index)
@@ -613,20 +598,6 @@ pub(crate) fn read_node(record: &Record<'_>) -> Result<NodeSummary, RecordError>
         telemetry_address: text::<NodeEntry>(telemetry_address, "telemetry_address")?,
         zone: text::<NodeEntry>(zone, "zone")?,
     })
-}
-
-fn read_roots(record: &Record<'_>) -> Result<(Answer, LogIndex), RecordError> {
-    let (list, [roots]) = record.open::<RootList, 1>()?;
-    let wrong = value::<RootList>;
-    let root = |it: &Root| {
-        let kind = RootKind::from_wire(it.kind).ok_or(wrong("kind"))?;
-        Ok(NamedFile { file: it.file_uuid.into(), kind, length: it.length })
-    };
-    let roots = items_of::<Root>(roots).ok_or(wrong("roots"))?;
-    let roots: Vec<NamedFile> = roots.iter().map(root).collect::<Result<_, _>>()?;
-    let index = LogIndex(list.index);
-    let total = list.root_total;
-    Ok((Answer::Roots(RootPage { index, total, roots }), LogIndex(0)))
 }
 
 fn read_key(record: &Record<'_>) -> Result<KeyValue, RecordError> {

@@ -8,9 +8,6 @@ use proto::record::{Message, Record, RecordError, encode};
 use proto::status::{Reason, Role};
 use proto::wire::items_of;
 
-/// The name of [`ReportedReason`] in release 0.1.0.
-pub use self::ReportedReason as Told;
-
 /// The task index that stands for the whole job.
 const WHOLE_JOB: u64 = u64::MAX;
 

@@ -14,7 +14,7 @@ use proto::messages::job::{
 };
 use proto::messages::keyspace::{KeyCompare, KeyRange, KeyTransaction, KeyWrite};
 use proto::messages::node::{NodeForget, NodeList, RingChange, RingQuery, RingStatusQuery};
-use proto::messages::sweep::{RootQuery, SweepMark};
+use proto::messages::sweep::SweepMark;
 use proto::record::encode;
 use proto::status::{JobChangeKind, ProgramKind, RingAction};
 use proto::wire::{WireUuid, bytes_of};
@@ -239,14 +239,6 @@ pub enum Request {
         /// The lowest stamp of the new segment's blocks.
         stored_round: u64,
     },
-    /// List the roots, to build the live set of a garbage collection round.
-    Roots {
-        round: u64,
-        /// The number of roots that were already received.
-        after: u64,
-        /// The log index of the earlier pages, or 0 to start.
-        index: LogIndex,
-    },
     /// Report the live set of a garbage collection round.
     Mark {
         round: u64,
@@ -391,15 +383,6 @@ impl Request {
                     // seen. A lagging master must not reply that there is nothing to merge.
                     seen_index: if *fold == 0 { seen.0 } else { 0 },
                     fold: *fold,
-                    ..Default::default()
-                };
-                Ok(encode(&query, &[]))
-            }
-            Request::Roots { round, after, index } => {
-                let query = RootQuery {
-                    sweep_round: *round,
-                    after: *after,
-                    index: index.0,
                     ..Default::default()
                 };
                 Ok(encode(&query, &[]))

@@ -11,9 +11,6 @@ use proto::record::{Message, Record, RecordError, encode};
 use proto::status::OutputKind;
 use proto::wire::items_of;
 
-/// The name of [`OutputEvent`] in release 0.1.0.
-pub use self::OutputEvent as Shown;
-
 /// The progress value of a task that reports no progress.
 const NO_PROGRESS: u16 = u16::MAX;
 

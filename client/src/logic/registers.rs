@@ -25,9 +25,6 @@ use self::result::OPERATIONS;
 pub use self::result::{RegisterError, TaggedValue};
 use super::ring_view::RingView;
 
-/// The name of [`TaggedValue`] in release 0.1.0.
-pub use self::TaggedValue as Found;
-
 /// The delay before retrying a request that did not fit into the send queue.
 const CAPACITY_PAUSE: Duration = Duration::from_millis(5);
 

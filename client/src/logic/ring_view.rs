@@ -10,9 +10,6 @@ use proto::time::{Duration, Instant};
 
 use super::rings::{OlderVersion, RingAnswer};
 
-/// The name of [`BlockLocations`] in release 0.1.0.
-pub use self::BlockLocations as Places;
-
 /// The minimum delay after a fetch that brought nothing new. A refusing node may know a version
 /// that the queried master has not applied yet.
 const FETCH_INTERVAL: Duration = Duration::from_millis(100);

@@ -18,12 +18,6 @@ use proto::wire::items_of;
 
 use super::fields::{text, value};
 
-/// The name of [`NodeRingReport`] in release 0.1.0.
-pub use self::NodeRingReport as NodeStanding;
-
-/// The name of [`RingReport`] in release 0.1.0.
-pub use self::RingReport as RingStanding;
-
 /// The maximum number of versions in one reply. It covers the undrained versions, twice as many
 /// that are kept for unresponsive nodes, and one for each register shard.
 const VERSIONS: usize = 3 * limits::RING_VERSIONS + limits::REGISTER_PARTITIONS as usize;

@@ -37,9 +37,6 @@ pub use self::exchange::Exchange;
 use self::timeouts::{FOR_EVER, PROBE_ATTEMPT};
 use super::jobs::Request;
 
-/// The name of [`CallRejected`] in release 0.1.0.
-pub use self::CallRejected as NotCalled;
-
 /// The delays between attempts.
 const BACKOFF: Backoff =
     Backoff { first: Duration::from_millis(20), longest: Duration::from_millis(500) };

@@ -12,7 +12,7 @@ use super::catalogue::Code;
 #[must_use]
 pub fn write_notice(code: Code, text: &str) -> String {
     match code {
-        // Clients of 0.4.0 look for exactly this line before they reuse a job.
+        // Clients of 0.5.0 and stored results have exactly this line.
         Code::ChangedProgram => text.to_owned(),
         _ => format!("{text} [{}]", code.name()),
     }

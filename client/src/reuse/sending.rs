@@ -1,7 +1,7 @@
 //! The entry points of reuse for commands: makes a plan, and has the masters carry it out.
 
 use proto::description::{FullDescription, InputSource};
-use proto::ids::{JobId, LogIndex};
+use proto::ids::LogIndex;
 use proto::messages::part::{ReuseSubmit, ReusedRun};
 use proto::status::ErrorCode;
 use proto::wire::bytes_of;
@@ -11,7 +11,6 @@ use super::jobs::NewJob;
 use super::plan::{Action, EarlierJobs, ReuseBy, ReusePlan};
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::answers::JobSummary;
 use crate::logic::jobs::{Request, Submission};
 use crate::upload::{TOO_LONG, of_pointer};
 
@@ -89,63 +88,6 @@ impl Client {
 }
 
 impl Client {
-    /// Submits a job unless an equal one is done, running or queued. Returns the UUID, and the
-    /// state of the equal job if there is one. It counts with its retries, and takes the new name.
-    ///
-    /// Jobs are equal if they have the same program, arguments, variables, secrets, inputs, tasks, outputs
-    /// and awaited jobs. A later run without reuse ends the results of an equal job.
-    pub fn submit_once(
-        &self,
-        submission: &Submission,
-    ) -> Result<(JobId, Option<JobSummary>), ClientError> {
-        self.submit_once_with(submission, &mut Vec::new())
-    }
-
-    /// Works like [`Client::submit_once`]. Adds to `notes` why it has not taken an equal job.
-    pub fn submit_once_with(
-        &self,
-        submission: &Submission,
-        notes: &mut Vec<String>,
-    ) -> Result<(JobId, Option<JobSummary>), ClientError> {
-        self.submit_as_released(submission, &ReuseUnit::Job, &mut EarlierJobs::default(), notes)
-    }
-
-    /// Submits a named job whose tasks are done already if an earlier job of that name and `owner` has
-    /// done equal ones. Returns what [`Client::submit_once`] does, and says in `notes` how many tasks it reuses.
-    pub fn submit_reusing(
-        &self,
-        submission: &Submission,
-        (by, owner): (ReuseBy, &str),
-        earlier: &mut EarlierJobs,
-        notes: &mut Vec<String>,
-    ) -> Result<(JobId, Option<JobSummary>), ClientError> {
-        self.submit_as_released(
-            submission,
-            &ReuseUnit::Tasks { by, owner: owner.to_owned() },
-            earlier,
-            notes,
-        )
-    }
-
-    /// Release 0.4.0 has promised that the methods above change nothing through [`Client::rehearsing`].
-    fn submit_as_released(
-        &self,
-        submission: &Submission,
-        unit: &ReuseUnit,
-        earlier: &mut EarlierJobs,
-        notes: &mut Vec<String>,
-    ) -> Result<(JobId, Option<JobSummary>), ClientError> {
-        let plan = if self.stores() {
-            self.submit_with_reuse(submission, unit, earlier)?
-        } else {
-            self.plan_reuse(submission, unit, earlier)?
-        };
-        notes.extend_from_slice(plan.notes().texts());
-        let found = (plan.job, plan.equal_job().cloned());
-        earlier.add_planned(plan);
-        Ok(found)
-    }
-
     /// Submits the job for which [`Client::reuse_calls`] has stored results.
     pub fn submit_with_calls(
         &self,

@@ -260,11 +260,6 @@ impl CheckedDraft {
         });
     }
 
-    /// Leaves the number of replicas of the outputs to the cluster. Returns true if it was set.
-    pub fn remove_replicas(&mut self) -> bool {
-        std::mem::take(&mut self.draft.settings.replica_count) > 0
-    }
-
     /// Has the workers give a notice if a program of `--in-place` changes before a task starts.
     pub fn watch_program(&mut self) {
         let program = self.extras.labels.program_in_place;
@@ -346,11 +341,6 @@ impl CheckedDraft {
             }));
         }
         named.caveat()
-    }
-
-    /// Removes a variable from the environment. Returns true if it was set.
-    pub fn remove_variable(&mut self, name: &str) -> bool {
-        self.draft.settings.environment.extract_if(.., |it| it.0 == name).count() > 0
     }
 }
 

@@ -62,18 +62,6 @@ impl<S: StateMachine> Member<S> {
         LogIndex(self.node.raft.raft_log.last_index())
     }
 
-    /// Returns true if this is a voter that has applied all entries of earlier terms, and all that it knows to
-    /// be committed. Until then, its state may be of any age.
-    #[must_use]
-    pub fn has_caught_up(&self) -> bool {
-        let raft = &self.node.raft;
-        let log = &self.node.raft.raft_log;
-        self.leader().is_some()
-            && raft.promotable()
-            && self.applied == log.committed
-            && log.match_term(self.applied, raft.term)
-    }
-
     /// Returns the log time of the last applied entry.
     #[must_use]
     pub fn log_time(&self) -> LogTime {

@@ -8,7 +8,6 @@ use client::logic::jobs::Write;
 use client::{Client, ClientError, Lock, LockMode, LockStatus};
 use node::clock::{Clock, time_of_day};
 use node::stop::Stop;
-use proto::status::ErrorCode;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 use remuda::flags::OutputArgs;
@@ -105,12 +104,7 @@ impl Service {
         let found = client::credentials::resolve(find(&flags.cluster_args)?.addresses);
         let (masters, key) = found.context(|| "read your key".into())?;
         let template = template(flags, &size, (&masters, key.as_ref()))?;
-        let demand = client.demand();
-        let is_unknown = demand.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::UnknownType));
-        demand.or_fail().map_err(|failure| match is_unknown {
-            true => failure.hint("pools need masters of release 0.3.0: upgrade them"),
-            false => failure,
-        })?;
+        client.demand().or_fail()?;
         let owner = match &key {
             Some(own) => {
                 let keys = cluster.access_keys()?;

@@ -31,7 +31,6 @@ use super::memory::windows::Windows;
 use super::replicated::applying::commands::Command;
 use super::replicated::cluster::{Cluster, FORMAT};
 use super::replicated::machines::registration::Registration;
-use super::requests::roots::Roots;
 
 /// How long the leader waits before it proposes the next data format again.
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
@@ -79,8 +78,6 @@ pub struct Master {
     pub(super) room_claims: RoomClaims,
     /// The encoded lists of keepers that are being served, each with the time of its removal.
     pub(super) keeper_lists: BTreeMap<LogIndex, (Vec<u8>, Instant)>,
-    /// The roots that are being served.
-    pub(super) roots: Option<Roots>,
     /// The number of running tasks per job, as each balancer group last reported it.
     pub(super) running: Running,
     /// The workers to notify when they are moved to another group.
@@ -165,7 +162,6 @@ impl Master {
             stopped_workers: StoppedWorkers::default(),
             room_claims: RoomClaims::default(),
             keeper_lists: BTreeMap::new(),
-            roots: None,
             running: Running::default(),
             assignments: Assignments::default(),
             silences: UnresponsiveWorkers::default(),
@@ -241,9 +237,10 @@ impl Master {
     /// Returns when to forget jobs next, or `None` if this master is not the leader or no job will
     /// become due.
     fn next_retention(&self) -> Option<Instant> {
-        // No job expires while a master with an older data format is a member.
-        let may_expire = self.leads() && self.cluster().format >= 2;
-        let due = self.cluster().expiry_due_us().filter(|_| may_expire)?;
+        if !self.leads() {
+            return None;
+        }
+        let due = self.cluster().expiry_due_us()?;
         let wait = Duration::from_micros(due.saturating_sub(self.log_time_us()));
         (!self.is_retaining).then(|| self.retention_due.max(self.now + wait))
     }
@@ -258,19 +255,18 @@ impl Master {
         }
     }
 
-    /// Proposes this version's data format once every master has announced that it can read it.
+    /// Proposes the newest data format that every master reads. That is at least the previous
+    /// release's, and a new leader proposes it first. So only `apply` has rules for older formats.
     fn upgrade(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        let is_due = self.cluster().format < FORMAT && self.leads() && now >= self.upgrade_due;
-        if is_due && self.member.members().keys().all(|id| self.members.format_of(*id) >= FORMAT) {
+        if self.cluster().format >= FORMAT || !self.leads() || now < self.upgrade_due {
+            return;
+        }
+        let formats = self.member.members().keys().map(|id| self.members.format_of(*id));
+        let format = formats.fold(FORMAT, u32::min);
+        if format > self.cluster().format {
             self.upgrade_due = now + UPGRADE_INTERVAL;
-            tracing::info!(format = FORMAT, "every master reads the new data format");
-            self.invoke(
-                now,
-                Command::Upgrade { format: FORMAT },
-                None,
-                ReplyTarget::Discard,
-                effects,
-            );
+            tracing::info!(format, "every master reads the new data format");
+            self.invoke(now, Command::Upgrade { format }, None, ReplyTarget::Discard, effects);
         }
     }
 
@@ -292,13 +288,13 @@ impl Master {
         self.member.role() == consensus::Role::Leader
     }
 
-    /// Returns false while an old data format may only mean that this master is replaying its log.
-    pub(crate) fn knows_format(&self) -> bool {
-        self.cluster().format == FORMAT || self.member.has_caught_up()
+    /// Returns false while this master replays a log of an older format, which lacks introductions.
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.cluster().format >= proto::PREVIOUS_FORMAT
     }
 
     fn registration_due(&self) -> Option<Instant> {
-        (!self.is_registered && self.knows_format()).then_some(self.register_due)
+        (!self.is_registered && self.is_upgraded()).then_some(self.register_due)
     }
 
     fn next_ticket(&mut self) -> Ticket {
@@ -490,6 +486,7 @@ impl Master {
     /// Does the timed work: this master's own registration, links, joining, promotions and lease
     /// expiry.
     pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        self.upgrade(now, effects);
         self.log_clock(now, effects);
         // Register only as a voter. A learner in the roster would suggest that the cluster can
         // survive the loss of another master.
@@ -517,13 +514,12 @@ impl Master {
                 store: StoreId(0),
                 weight: 0,
             };
-            let command = self.cluster().registering(registration, Some(introduction));
+            let command = Cluster::registering(registration, Some(introduction));
             self.invoke(now, command, None, ReplyTarget::OwnRegistration, effects);
         } else if is_due {
             self.register_due = now + Duration::from_millis(200);
         }
         self.answer_watching(now, effects);
-        self.upgrade(now, effects);
         self.retain(now, effects);
         self.collect_garbage(now, effects);
         self.expire_locks(now, effects);

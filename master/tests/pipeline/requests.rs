@@ -97,11 +97,10 @@ fn a_watch_is_answered_when_a_job_ends_or_it_times_out() {
 }
 
 #[test]
-fn a_master_that_has_not_caught_up_takes_its_cluster_for_no_old_one() {
+fn a_change_waits_until_the_master_has_replayed_the_upgrade() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     TestMaster::bootstrap(folder.path());
     let mut driven = TestMaster::begin(folder.path(), 1);
     driven.say(CLIENT, encode(&JobLabel::default(), &[b""]));
-    // After `UnknownType`, the client would do without its labels.
     assert_eq!(driven.heard(CLIENT, |_, it: ErrorReply| it.code), ErrorCode::Busy.to_wire());
 }

@@ -64,7 +64,7 @@ impl Blocks {
         let mut state = self.state();
         state.last_arrival = self.clock.now();
         if content.len() == length {
-            // A node before 0.5.0 sends whole blocks, so the next read must not ask it again.
+            // The range covers the block, or the node has disagreed about its length.
             drop(state);
             self.keep(&[(BlockName::content(block), content.clone())]);
             return Some(part_of(&content, part).ok_or(Refusal::Failed));

@@ -69,8 +69,8 @@ pub const TRANSFER_TIMEOUT_VARIABLE: &str = "_REMUDA_TRANSFER_TIMEOUT";
 /// A program path with this prefix is relative to the folder in which the task starts.
 pub const IN_START_FOLDER: &[u8] = b"/proc/self/cwd/";
 
-/// The variable that carries the submitter's umask, in octal. It is not a setting because users do
-/// not ask for it: a node that does not know it must still run the job.
+/// The variable that carries the submitter's umask, in octal. This and the next three are variables,
+/// and not settings, because stored jobs have them so, and reuse hashes them.
 pub const UMASK_VARIABLE: &str = "_REMUDA_UMASK";
 
 /// The variable that carries the UUID which a program of `--in-place` had as a file at the submission.

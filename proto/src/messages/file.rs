@@ -116,7 +116,7 @@ message! {
             /// Bytes of `address`.
             address_length: u64,
             /// 1 if the sender wants `block_range`, which it can verify. The range must then consist of
-            /// whole pieces. Nodes before 0.5.0 answer with `block_content`.
+            /// whole pieces.
             wants_proof: u8,
         }
     }

@@ -116,12 +116,12 @@ message! {
         dealt_count: u64,
         /// Number of `running`.
         running_count: u64,
-        /// Ignored; 0. Release 0.1.0 sends one of the auxiliary states.
-        auxiliary: u8,
-        /// Ignored; 0.
-        auxiliary_incarnation: u64,
+        /// Reserved; 0.
+        reserved_1: u8,
+        /// Reserved; 0.
+        reserved_2: u64,
         later {
-            /// The log index up to which `stopping` covers all cancellations. 0 from a balancer before 0.5.0.
+            /// The log index up to which `stopping` covers all cancellations.
             known_index: u64,
             /// The jobs that were submitted up to this log index may have tasks on a worker that this balancer has
             /// never heard.
@@ -153,73 +153,18 @@ message! {
         lease_ms: u32,
         /// Log index of the newest item of the group's feed.
         feed_index: u64,
-        /// Always 1: a new primary holds back all tasks granted up to `feed_index`.
-        is_all_dealt: u8,
-        /// Always 0. Release 0.1.0 sends one of the auxiliary states.
-        auxiliary: u8,
+        /// Reserved; 0.
+        reserved_1: u8,
+        /// Reserved; 0.
+        reserved_2: u8,
         /// The auxiliary; zero for none.
         auxiliary_uuid: WireUuid,
-        /// The auxiliary's incarnation.
-        auxiliary_incarnation: u64,
-        /// Bytes of `auxiliary_address`.
-        auxiliary_address_length: u64,
+        /// Reserved; 0.
+        reserved_3: u64,
+        /// Reserved; 0.
+        reserved_4: u64,
         /// Workers of the group that have slots according to the log, and have not announced their stop.
         group_worker_count: u64,
-    }
-    parts {
-        /// Always empty, so that a primary of release 0.1.0 sends no `deal_mark`.
-        auxiliary_address: [u8; "UTF-8"] by auxiliary_address_length,
-    }
-}
-
-item! {
-    /// The dispatch limit of a granted range.
-    "deal_bound" DealBound {
-        /// The job.
-        job_uuid: WireUuid,
-        /// First task of the range as it was granted.
-        first_task: u64,
-        /// No task of the range at or above this index has been dispatched.
-        dealt_below: u64,
-    }
-}
-
-message! {
-    /// Sent only by release 0.1.0: the dispatch limits of a primary, for its auxiliary.
-    DealMark {
-        /// The group.
-        group: u64,
-        /// The primary's epoch.
-        epoch: u64,
-        /// The incarnation of the auxiliary to which the message is addressed.
-        auxiliary_incarnation: u64,
-        /// Number of this message within the epoch, from 1.
-        mark: u64,
-        /// The primary's position in the feed. Later grants have their initial dispatch limit.
-        feed_index: u64,
-        /// 1 if ranges that are not listed have their initial dispatch limit; 0 if earlier limits
-        /// of the epoch still apply to them.
-        is_complete: u8,
-        /// Number of `bounds`.
-        bound_count: u64,
-    }
-    parts {
-        /// The dispatch limits.
-        bounds: [DealBound; "deal_bound"] by bound_count,
-    }
-}
-
-message! {
-    /// Sent only by release 0.1.0: acknowledges `deal_mark`.
-    DealMarkReply {
-        /// The group.
-        group: u64,
-        /// The epoch of `deal_mark`.
-        epoch: u64,
-        /// The auxiliary's incarnation.
-        auxiliary_incarnation: u64,
-        /// The auxiliary has every `deal_mark` up to this number.
-        mark: u64,
     }
 }
 

@@ -14,7 +14,7 @@ message! {
         /// Bytes of `content`.
         content_length: u64,
         later {
-            /// The newest data format that the sender reads; 0 from version 0.1.0.
+            /// The newest data format that the sender reads.
             format: u32,
         }
     }
@@ -34,7 +34,7 @@ message! {
         /// Bytes of `address`.
         address_length: u64,
         later {
-            /// The newest data format that the new member reads; 0 from version 0.1.0.
+            /// The newest data format that the new member reads.
             format: u32,
         }
     }

@@ -51,7 +51,7 @@ message! {
         /// Bytes of `value`.
         value_length: u64,
         later {
-            /// Log time in microseconds at which it was set, or 0.
+            /// Log time in microseconds at which it was set.
             since_us: u64,
         }
     }

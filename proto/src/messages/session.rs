@@ -30,7 +30,7 @@ message! {
             is_temporary: u8,
             /// Bytes of `name`.
             name_length: u64,
-            /// The newest data format that the sender reads; 0 before release 0.5.0.
+            /// The newest data format that the sender reads. A client may send 0.
             format: u32,
         }
     }

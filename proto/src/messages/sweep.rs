@@ -1,56 +1,8 @@
 //! Garbage collection messages, between the masters and the worker that computes a round's live
 //! set, or a writer whose upload must outlast the rounds and find room.
 
-use crate::macros::{item, message};
+use crate::macros::message;
 use crate::wire::WireUuid;
-
-item! {
-    /// A file that the masters refer to.
-    "root" Root {
-        /// The file.
-        file_uuid: WireUuid,
-        /// Length of the file in bytes; 0 if the masters do not know it.
-        length: u64,
-        /// The kind of file, which determines the other files that it refers to; see the list of
-        /// root kinds.
-        kind: u8,
-    }
-}
-
-message! {
-    /// Requests the roots: the files that the masters refer to. Answered by `root_list`. Refused
-    /// with `lapsed` if the master no longer has the list that the request continues; the sender
-    /// must then start from the beginning.
-    RootQuery {
-        /// The garbage collection round. The list reflects a state after the log entry that started
-        /// this round.
-        sweep_round: u64,
-        /// Number of roots that the sender has already received.
-        after: u64,
-        /// `index` of the previous reply; 0 to start.
-        index: u64,
-        later {
-            /// A digest of the name of the only owner whose roots to list; zero for all roots.
-            owner_uuid: WireUuid,
-        }
-    }
-}
-
-message! {
-    /// Files that the masters refer to, all as of one log index.
-    RootList {
-        /// The log index at which the list was taken.
-        index: u64,
-        /// Total number of roots.
-        root_total: u64,
-        /// Number of `roots`.
-        root_count: u64,
-    }
-    parts {
-        /// The next roots of the list.
-        roots: [Root; "root"] by root_count,
-    }
-}
 
 message! {
     /// Delivers a round's live set to the masters. Answered by `sweep_marked`. Only the leader
@@ -67,7 +19,7 @@ message! {
         /// Number of `pages`.
         page_count: u64,
         later {
-            /// 1 if the worker has read every block that may name others. The leader refuses 0.
+            /// Always 1: the worker has read every block that may name others. A leader of 0.5.0 refuses 0.
             is_proven: u8,
         }
     }

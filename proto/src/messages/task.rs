@@ -118,7 +118,7 @@ message! {
         /// are attempted again.
         stored_round: u64,
         later {
-            /// The newest data format that the worker knows, or 0 before format 4.
+            /// The newest data format that the worker reads.
             format: u32,
         }
     }

@@ -1,9 +1,9 @@
 //! The enumerations of the protocol as plain tables for the generators.
 
 use proto::status::{
-    AuxiliaryState, BlockKind, Cause, ErrorCode, EventKind, FeedKind, JobChangeKind, JobState,
-    KeyRole, OfferState, Order, OutputKind, ProgramKind, Reason, RingAction, RingState, RingUse,
-    Role, RootKind, TaskState, Verdict,
+    BlockKind, Cause, ErrorCode, EventKind, FeedKind, JobChangeKind, JobState, KeyRole, OfferState,
+    Order, OutputKind, ProgramKind, Reason, RingAction, RingState, RingUse, Role, RootKind,
+    TaskState, Verdict,
 };
 
 /// One enumeration.
@@ -48,7 +48,6 @@ enumerations! {
     Order "order" "orders";
     FeedKind "feed_kind" "feed kinds";
     JobChangeKind "job_change_kind" "job changes";
-    AuxiliaryState "auxiliary_state" "auxiliary states";
     Reason "reason" "reasons";
     BlockKind "block_kind" "block kinds";
     RingAction "ring_action" "ring actions";

@@ -1,6 +1,6 @@
 //! Writes notes to standard error, each on a line of its own.
 
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use client::Notes;
@@ -20,14 +20,8 @@ pub fn end_line() {
 
 /// Prints a note on standard error, unless the user has silenced it.
 pub fn note(code: Code, text: &str) {
-    if code.is_silenced() {
-        return;
-    }
-    // Released scripts may compare the line, so only people get the code.
-    if std::io::stderr().is_terminal() {
+    if !code.is_silenced() {
         essential_note(&format!("[{}] {text}", code.name()));
-    } else {
-        essential_note(text);
     }
 }
 

@@ -29,7 +29,7 @@ fn open(script: &str, format: u32) {
     let home = Cluster::home();
     let data = repository(&format!("tests/released/{format}"));
     let mut check = home.command_of(&repository(&format!("tests/released/{script}")), &[]);
-    let said = CommandOutput::of(check.arg(program()).arg(data).output().unwrap()).ok();
+    let said = CommandOutput::of(check.arg(program()).arg(data).output().expect("it runs")).ok();
     assert!(said.ends_with("\n0 differences\n"), "format {format}: {said}");
 }
 

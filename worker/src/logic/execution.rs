@@ -262,7 +262,7 @@ impl Worker {
     /// Returns true for the question of a transfer, unless too many run already.
     pub(super) fn takes_as_question(&self, spec: &JobSpec, tasks: &Range<u64>) -> bool {
         let job = &spec.description;
-        proto::released::is_question(job, &spec.options)
+        job.is_question(&spec.options)
             && job.resources.is_empty()
             && *tasks == (0..1)
             && self.held.question_count() < QUESTIONS

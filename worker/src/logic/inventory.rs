@@ -116,7 +116,7 @@ impl TaskInventory {
     /// Returns the number of running questions of transfers.
     pub(super) fn question_count(&self) -> usize {
         let specs = self.started.values().map(|run| &run.spec);
-        specs.filter(|spec| proto::released::is_question(&spec.description, &spec.options)).count()
+        specs.filter(|spec| spec.description.is_question(&spec.options)).count()
     }
 
     /// Queues a dispatched run.

@@ -224,6 +224,9 @@ impl StatusFrame {
         let frame_count = u32::try_from(count).unwrap_or(u32::MAX);
         let envelope = Envelope { request_id: request.0, ..Envelope::default() };
         let outcomes = self.outcomes.iter().zip(0u32..).map(|(outcome, frame_position)| {
+            // A done task needs no cause, so any stands for a notice.
+            let is_noticed = outcome.state == TaskState::Done && outcome.has_notice;
+            let cause = if is_noticed { Cause::OutputFailed } else { outcome.cause };
             let status = WorkerStatus {
                 envelope,
                 job_uuid: outcome.job.to_wire(),
@@ -232,12 +235,7 @@ impl StatusFrame {
                 task_count: outcome.tasks.end - outcome.tasks.start,
                 attempt: outcome.attempt,
                 exit_code: outcome.exit_code,
-                cause: proto::released::write_status_cause(
-                    outcome.state,
-                    outcome.cause,
-                    outcome.has_notice,
-                )
-                .to_wire(),
+                cause: cause.to_wire(),
                 worker_incarnation: incarnation.0,
                 frame: self.number,
                 frame_position,

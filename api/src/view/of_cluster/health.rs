@@ -335,11 +335,6 @@ fn workers(survey: &Survey) -> TierHealth {
     if nodes.iter().any(|it| it.status.is_some()) {
         workers.text = format!("{} of {slots} slots are busy", slots.saturating_sub(free));
     }
-    if let count @ 1.. = statuses().filter(|it| it.version.is_none()).count() {
-        workers.say(&format!(
-            "{count} before 0.4.0, which cut standard outputs at 16 MiB: upgrade them"
-        ));
-    }
     let alive = nodes.iter().filter(|it| survey.is_alive(it)).map(|it| it.node.node);
     let drained: Vec<NodeId> =
         alive.filter(|it| survey.roster.profile(*it).drain.is_some()).collect();
@@ -406,9 +401,9 @@ fn storage(survey: &Survey) -> TierHealth {
     storage
 }
 
-/// Returns the damaged blocks that a node has yet to repair. One before 0.4.0 counts all that it found.
+/// Returns the damaged blocks that a node has yet to repair.
 fn unrepaired(survey: &Survey, node: &NodeState) -> u64 {
-    survey.status(node).storage.as_ref().map_or(0, |it| it.unrepaired.unwrap_or(it.damaged))
+    survey.status(node).storage.as_ref().map_or(0, |it| it.unrepaired.unwrap_or(0))
 }
 
 #[cfg(test)]

@@ -270,7 +270,7 @@ impl World {
                 feed_index: self.feed_index,
                 ..LeaseReply::default()
             };
-            self.reply(request, encode(&reply, &[b""]));
+            self.reply(request, encode(&reply, &[]));
         } else if let Some((request, pull)) = read::<FeedPull>(&record) {
             self.pulled(request, &pull);
         } else if let Some((request, lost)) = read::<RunsLost>(&record) {

@@ -354,7 +354,7 @@ impl Scene {
             group_worker_count: self.worker_count,
             ..LeaseReply::default()
         };
-        self.receive_from_master(encode(&reply, &[b""]), request);
+        self.receive_from_master(encode(&reply, &[]), request);
     }
 
     /// Removes the outstanding pull from the sent records and returns it.

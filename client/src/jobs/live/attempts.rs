@@ -5,7 +5,7 @@ use std::ops::Range;
 use proto::ids::{FileId, JobId, TaskIndex};
 use proto::messages::job::{AttemptLog, AttemptQuery};
 use proto::segment::{Output, Segment};
-use proto::status::{Cause, ErrorCode, OutputKind, TaskState};
+use proto::status::{Cause, OutputKind, TaskState};
 use proto::wire::items_of;
 
 use super::TaskEnded;
@@ -44,11 +44,7 @@ impl Client {
             task_count,
             ..AttemptQuery::default()
         };
-        let reply = match self.ask(&query, &[]) {
-            // Masters of version 0.1.0 do not keep such attempts.
-            Err(error) if error.code() == Some(ErrorCode::UnknownType) => return Ok(Vec::new()),
-            reply => reply?,
-        };
+        let reply = self.ask(&query, &[])?;
         let (_, [items]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
         let mut all = Vec::new();
         for log in items_of::<AttemptLog>(items).unwrap_or_default() {

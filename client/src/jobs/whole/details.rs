@@ -10,8 +10,7 @@ use proto::wire::items_of;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 
-/// The content of `job_details`. It is empty for masters before 0.4.0.
-#[derive(Default)]
+/// The content of `job_details`.
 pub(super) struct Details {
     labels: Labels,
     pub(super) trouble: Vec<u8>,
@@ -29,7 +28,7 @@ impl Client {
     fn details_from(&self, job: JobId, first_overtaken: u64) -> Result<Details, ClientError> {
         let job_uuid = job.to_wire();
         let query = DetailQuery { job_uuid, first_overtaken, ..DetailQuery::default() };
-        let Some(reply) = self.ask_if_known(&query, &[])? else { return Ok(Details::default()) };
+        let reply = self.ask(&query, &[])?;
         let (details, [labels, trouble, noticed, retried, overtaken]) =
             reply.open().next().ok_or(ClientError::OtherAnswer)??;
         let [noticed, retried, overtaken] = [noticed, retried, overtaken].map(|bytes| {

@@ -100,7 +100,7 @@ impl Session {
         }
     }
 
-    /// Handles the refusal of an unknown message type, which an older master sends without a
+    /// Handles the refusal of an unknown message type, which a master of the previous release sends without a
     /// request ID. Ends all calls of that type. Returns false for any other record.
     pub(super) fn take_unknown(&mut self, now: Instant, record: &Record<'_>) -> bool {
         let Ok(Refusal { code: code @ ErrorCode::UnknownType, refused_type, .. }) =

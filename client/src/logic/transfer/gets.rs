@@ -481,9 +481,6 @@ impl Transfer {
             && BlockId::from(head.block_uuid) == fetch.block;
         if is_whole {
             self.take_bytes(now, node, key, content, None);
-        } else if fetch.range.is_some() {
-            // A node before 0.5.0 gives no proof.
-            self.ask_for_whole(now, node, key);
         } else {
             self.get_failed(now, node, key, "it sent another block, or a piece of one");
         }

@@ -66,7 +66,7 @@ impl Transfer {
     }
 
     /// Makes a fetch of a range ask `node` again, for the whole block.
-    pub(super) fn ask_for_whole(&mut self, now: Instant, node: NodeId, key: FetchKey) {
+    fn ask_for_whole(&mut self, now: Instant, node: NodeId, key: FetchKey) {
         let target = self.gets.gets.get(&key.get).map(|get| &get.target);
         if let Some(Target::Range { length, .. }) = target
             && let Some(fetch) = self.gets.fetches.get_mut(&key)

@@ -11,12 +11,12 @@ use proto::ids::{FileId, Incarnation};
 use proto::limits;
 use proto::messages::task::{TaskRun, WorkerSegment, WorkerStatus};
 use proto::record::{Message, Record, RecordError};
-use proto::released::{Notices, read_status_cause};
 use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 use proto::wire::items_of;
 
 use crate::logic::replicated::applying::commands::{ReportedRun, ReportedSegment};
+use crate::logic::replicated::applying::notices::Notices;
 
 /// The maximum number of records in one frame.
 const FRAME_RECORDS: u32 = 4_096;
@@ -114,7 +114,7 @@ impl Frames {
     /// fewer than [`FRAMES_PER_S`] arrive.
     pub(crate) fn next_pause(&mut self, now: Instant, worker_count: u64) -> Duration {
         let [one, all] = [1, worker_count].map(|count| paced(Duration::ZERO, count, FRAMES_PER_S));
-        // Workers of earlier releases do not pause, and would book ever later times.
+        // A worker that does not pause must not book ever later times.
         self.booked = (self.booked.max(now) + one).min(now + all);
         self.booked.since(now + BURST)
     }
@@ -136,7 +136,12 @@ fn reported_run(status: &WorkerStatus) -> Option<ReportedRun> {
             | TaskState::Returned
     );
     let end = status.first_task.checked_add(status.task_count)?;
-    let (cause, notices) = read_status_cause(state, Cause::from_wire(status.cause)?, status.format);
+    // A done task needs no cause, so any stands for a notice.
+    let (cause, notices) = match (state, Cause::from_wire(status.cause)?) {
+        (TaskState::Done, Cause::None) => (Cause::None, Notices::Absent),
+        (TaskState::Done, _) => (Cause::None, Notices::Present),
+        (_, cause) => (cause, Notices::Unknown),
+    };
     (is_outcome && end <= limits::TASKS_PER_JOB).then_some(ReportedRun {
         job: status.job_uuid.into(),
         tasks: status.first_task..end,

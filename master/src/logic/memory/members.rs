@@ -152,12 +152,14 @@ impl Members {
         }
     }
 
-    /// Returns the newest data format that a member reads, or 0 if it has not announced one.
+    /// Returns the newest data format that a member reads. One that has not announced any counts as
+    /// the previous release, because an older one cannot take part.
     pub(crate) fn format_of(&self, member: MemberId) -> u32 {
         if member == self.own {
             FORMAT
         } else {
-            self.introductions.get(&member).map_or(0, |it| it.format)
+            let announced = self.introductions.get(&member).map_or(0, |it| it.format);
+            announced.max(proto::PREVIOUS_FORMAT)
         }
     }
 

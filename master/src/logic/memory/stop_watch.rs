@@ -93,10 +93,8 @@ impl Report {
             let known = jobs.entry(job).or_insert(finding);
             *known = finding.max(*known);
         }
-        // A balancer before 0.5.0 reports nothing, so nobody waits for it. No report covers what this master has
-        // yet to apply, because that may end a job.
-        let known_index = if renew.known_index == 0 { u64::MAX } else { renew.known_index };
-        let known_index = LogIndex(known_index).min(cluster.applied);
+        // No report covers what this master has yet to apply, because that may end a job.
+        let known_index = LogIndex(renew.known_index).min(cluster.applied);
         let of_unheard =
             if renew.awaits_worker == 1 { Finding::MayRun } else { Finding::OnSilentWorker };
         Report { known_index, unsure: (LogIndex(renew.unsure_index), of_unheard), jobs }

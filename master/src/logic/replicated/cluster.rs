@@ -21,13 +21,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::logic::replicated::applying::notices::Notices;
+use crate::logic::replicated::rules::Rule;
 use imbl::{OrdMap, OrdSet};
 use node::logic::ranges::without;
 pub use proto::FORMAT;
 use proto::ids::{JobId, LogIndex};
 use proto::messages::part::{ReuseSubmit, ReusedRun};
 use proto::name;
-use proto::released::Notices;
 use proto::status::{ErrorCode, JobState, Role, TaskState};
 use serde::{Deserialize, Serialize};
 
@@ -192,6 +193,10 @@ impl Cluster {
         Cluster { format: FORMAT, ..Cluster::default() }
     }
 
+    pub(crate) fn follows(&self, rule: Rule) -> bool {
+        self.format >= rule.first_format()
+    }
+
     /// Returns the state of a new closed cluster.
     #[must_use]
     pub fn founded_with(access: Access) -> Cluster {
@@ -204,7 +209,7 @@ impl Cluster {
         let standings = self.standings_before(&command);
         let ring = self.rings.newest_members();
         if let Command::Register(new) | Command::Introduce(new, _) = &command
-            && self.format >= 4
+            && self.follows(Rule::TracksLosses)
             && new.role == Role::Storage
             && self
                 .nodes
@@ -215,7 +220,7 @@ impl Cluster {
             self.losses.note_restart(index, log_time_us);
         }
         let output = self.carry_out(index, log_time_us, command);
-        if self.format >= 4 && self.rings.has_dropped_any(ring.as_ref()) {
+        if self.follows(Rule::TracksLosses) && self.rings.has_dropped_any(ring.as_ref()) {
             self.losses.doubt(index, log_time_us);
         }
         self.add_consequences(standings, log_time_us);
@@ -317,7 +322,7 @@ impl Cluster {
                 Output::Noted
             }
             Command::RegistersActivated { moves } => {
-                if self.format >= 4 {
+                if self.follows(Rule::TracksLosses) {
                     self.note_resets(&moves, log_time_us);
                 }
                 self.rings.activate(&moves);
@@ -463,7 +468,7 @@ impl Cluster {
                 output
             }
             ClientChange::Ring { change: RingChange::Collection, .. }
-                if self.format >= 2 && self.is_deletion_paused() =>
+                if self.follows(Rule::RefusesPausedSweep) && self.is_deletion_paused() =>
             {
                 let text = "deletion is paused since a restore: `remuda cluster resume-deletion`";
                 Output::refused(ErrorCode::NotAllowed, text)
@@ -471,7 +476,7 @@ impl Cluster {
             ClientChange::Ring { change: RingChange::Collection, .. } => {
                 self.empty_trash(u64::MAX);
                 self.collections.ask();
-                if self.format >= 4 {
+                if self.follows(Rule::SweepEndsBackoff) {
                     self.collections.backoff_until_us = 0;
                 }
                 Output::RingChanged { version: self.rings.newest(), index }
@@ -480,7 +485,9 @@ impl Cluster {
                 let awaited_before = self.rings.awaited_count();
                 let changed = self.rings.change(&change, is_forced);
                 // What the last check has found away may now be lost.
-                if self.format >= 5 && self.rings.awaited_count() < awaited_before {
+                if self.follows(Rule::ChecksAfterGivingUp)
+                    && self.rings.awaited_count() < awaited_before
+                {
                     self.losses.doubt(index, log_time_us);
                 }
                 match changed {
@@ -498,9 +505,9 @@ impl Cluster {
                 }
             }
         };
-        // The same request may succeed later. Before format 3, masters remember such a reply too.
+        // The same request may succeed later.
         let is_passing = matches!(reply, Output::Refused { code, .. } if code.is_retryable());
-        if !is_passing || self.format < 3 {
+        if !is_passing || !self.follows(Rule::ForgetsPassingRefusals) {
             self.sessions.remember(&requester, reply.clone(), index, log_time_us);
         }
         reply
@@ -655,7 +662,7 @@ impl Cluster {
                 let recorded = job.record(run);
                 (recorded, job.lost_attempts.saturating_sub(lost_before), job.settle(log_time_us))
             });
-            if self.format >= 4 && run.state == TaskState::Done {
+            if self.follows(Rule::AddsUpRetries) && run.state == TaskState::Done {
                 let accepted = without(run.tasks.clone(), &recorded.refused);
                 self.note_done(run.job, &accepted, log_time_us);
                 self.drop_done_checkpoints(run.job, &accepted, log_time_us);

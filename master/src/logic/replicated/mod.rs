@@ -10,6 +10,7 @@ pub mod data;
 pub mod machines;
 pub(crate) mod maps;
 pub mod people;
+pub(crate) mod rules;
 #[cfg(test)]
 pub(crate) mod test_cluster;
 pub mod work;

@@ -24,7 +24,7 @@ impl Master {
         let watch = &self.clock_watch;
         let Some((read_at, read)) = watch.reading else { return };
         // A new leader does not wait, so that no event gets the time of its predecessor's end.
-        if !self.leads() || self.cluster().format < 3 || watch.term == term && now < watch.due {
+        if !self.leads() || watch.term == term && now < watch.due {
             return;
         }
         (self.clock_watch.term, self.clock_watch.due) = (term, now + CHECK_INTERVAL);

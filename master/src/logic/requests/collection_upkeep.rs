@@ -15,7 +15,6 @@ use crate::logic::replicated::data::collections::FIRST_BACKOFF_US;
 impl Master {
     /// Proposes the entry that is due, if there is one.
     pub(crate) fn collect_garbage(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        self.drop_roots();
         self.keeper_lists.retain(|_, (_, until)| now < *until);
         if !self.may_propose_upkeep() {
             return;
@@ -87,10 +86,9 @@ impl Master {
         Ok(())
     }
 
-    /// Before format 4, the masters cannot record that a live set is proven.
     fn may_propose_upkeep(&self) -> bool {
         let cluster = self.cluster();
-        self.leads() && !self.is_collecting && cluster.format >= 4 && cluster.rings.newest().0 > 0
+        self.leads() && !self.is_collecting && cluster.rings.newest().0 > 0
     }
 
     fn next_check_us(&self) -> Option<u64> {
@@ -112,7 +110,7 @@ impl Master {
         } else if cluster.has_unproven_live_set() {
             0
         } else if let Some(count) = self.storage.unreadable_streak(collections.round()) {
-            // Rounds in quick succession would let the long uploads of older clients lapse.
+            // Rounds in quick succession would only fail in the same way.
             (FIRST_BACKOFF_US << count.min(16)).min(period_us)
         } else if cluster.access.people.values().any(|it| it.byte_limit > 0) {
             // Only garbage collection counts the bytes of owners.

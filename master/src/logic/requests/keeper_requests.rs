@@ -24,8 +24,8 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) -> Result<(), RecordError> {
         let KeeperQuery { index, offset, .. } = record.read()?;
-        let may_report = self.cluster().format >= 4
-            && sender.permit.is_none_or(|it| may_send(it.role, sender.role, LossReport::TYPE));
+        let may_report =
+            sender.permit.is_none_or(|it| may_send(it.role, sender.role, LossReport::TYPE));
         if index == 0 {
             let wanted = ExpectedReply::Keepers { may_report };
             self.read(self.now, ReplyTarget::peer(sender, record, wanted), effects);

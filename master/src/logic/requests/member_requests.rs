@@ -58,7 +58,7 @@ impl Master {
             None => MemberChange::Remove { member },
         };
         tracing::info!(?change, "an admin removes a master");
-        if self.cluster().format >= 3 && members.contains_key(&member) {
+        if members.contains_key(&member) {
             let command =
                 client_command(sender, record, ClientChange::Message { record: record.to_keep()? });
             self.invoke(self.now, command, Some(sender), ReplyTarget::Discard, effects);

@@ -15,8 +15,6 @@ pub mod query_context;
 mod questions;
 mod replies;
 mod ring_requests;
-mod root_requests;
-pub(crate) mod roots;
 mod roster_upkeep;
 mod routing;
 mod secret_requests;

@@ -311,22 +311,19 @@ impl Master {
             // A renewal from an earlier term does not count for the leases of this term.
             && self.member.term() == term
             && self.leases.may_grant(self.now, known.group, group.epoch, asked_at);
-        let (auxiliary_uuid, auxiliary_incarnation) =
-            cluster.nodes.auxiliary_of(&group).unwrap_or_default();
+        let (auxiliary_uuid, _) = cluster.nodes.auxiliary_of(&group).unwrap_or_default();
         let reply = LeaseReply {
             epoch: group.epoch.0,
             is_primary: u8::from(is_primary),
             lease_ms: u32::try_from(LEASE.as_millis()).unwrap_or(u32::MAX),
             feed_index: cluster.feed_index().0,
-            is_all_dealt: 1,
             auxiliary_uuid: auxiliary_uuid.to_wire(),
-            auxiliary_incarnation: auxiliary_incarnation.0,
             group_worker_count: group
                 .worker_count
                 .saturating_sub(self.stopped_workers.count(known.group, &cluster.nodes)),
             ..LeaseReply::default()
         };
-        send(peer, request, encode(&reply, &[b""]), effects);
+        send(peer, request, encode(&reply, &[]), effects);
     }
 
     /// Sends a node its group assignment.

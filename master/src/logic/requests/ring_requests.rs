@@ -25,7 +25,6 @@ use crate::logic::memory::reply_target::{ExpectedReply, PendingStorageReport, Re
 use crate::logic::replicated::applying::commands;
 use crate::logic::replicated::applying::commands::{ClientChange, Command};
 use crate::logic::replicated::applying::output::Output;
-use crate::logic::replicated::applying::output::needs_format;
 use crate::logic::replicated::data::ring::ShardMove;
 
 impl Master {
@@ -123,8 +122,8 @@ impl Master {
         let is_withheld =
             has_collected || cluster.has_unproven_live_set() || cluster.is_deletion_paused();
         let live_set = if is_withheld { &[] } else { cluster.collections.live_set() };
-        // A removed node that still answers hands its registers over. Only format 4 records a loss.
-        let is_gone = |&(node, store): &_| cluster.format >= 4 && self.storage.is_gone(node, store);
+        // A removed node that still answers hands its registers over.
+        let is_gone = |&(node, store): &_| self.storage.is_gone(node, store);
         let given_up = cluster.rings.given_up_stores().into_iter().filter(is_gone);
         let given_up: Vec<WireUuid> = given_up.map(|(_, store)| store.to_wire()).collect();
         let live_set: Vec<WireUuid> = live_set.iter().map(|page| page.to_wire()).collect();
@@ -164,19 +163,13 @@ impl Master {
             RingAction::Rebalance => commands::RingChange::Rebalance,
             RingAction::Scrub => commands::RingChange::Scrub,
             RingAction::Sweep => commands::RingChange::Collection,
-            RingAction::Spread => {
-                let zones = match self.cluster().format {
-                    ..5 => Err(needs_format("ring spread", 5)),
-                    _ => zones::spread(self.cluster()),
-                };
-                match zones {
-                    Ok(zones) => commands::RingChange::Zones(zones),
-                    Err(refusal) => {
-                        self.refuse(sender, record, &refusal, effects);
-                        return Ok(());
-                    }
+            RingAction::Spread => match zones::spread(self.cluster()) {
+                Ok(zones) => commands::RingChange::Zones(zones),
+                Err(refusal) => {
+                    self.refuse(sender, record, &refusal, effects);
+                    return Ok(());
                 }
-            }
+            },
         };
         let is_forced = asked.is_forced == 1;
         if action == RingAction::Remove

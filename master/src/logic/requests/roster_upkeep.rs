@@ -24,7 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Master {
     pub(crate) fn tidy_roster(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        if now < self.roster_watch.due || self.cluster().format < 2 {
+        if now < self.roster_watch.due {
             return;
         }
         let roster = &self.member.state().nodes;

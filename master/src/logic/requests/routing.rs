@@ -21,7 +21,7 @@ use proto::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts
 use proto::messages::recovery::{BackupQuery, MemberQuery, MemberRemove};
 use proto::messages::secret::{SecretList, SecretQuery, SecretSet};
 use proto::messages::session::{Done, ErrorReply};
-use proto::messages::sweep::{RoomClaim, RootQuery, SweepMark, UploadHold};
+use proto::messages::sweep::{RoomClaim, SweepMark, UploadHold};
 use proto::messages::task::{SegmentCopy, TaskRun, WorkerSegment, WorkerStatus};
 use proto::record::{Layout, Message, Record, RecordError, encode};
 use proto::status::{ErrorCode, JobChangeKind, Role};
@@ -42,6 +42,7 @@ use crate::logic::replicated::applying::commands::{
 };
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::applying::output::needs_format;
+use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::machines::nodes::{Group, Node};
 use crate::logic::replicated::machines::registration::Registration;
 use crate::logic::replicated::work::submissions::{Submission, canonical};
@@ -91,10 +92,6 @@ impl Master {
             | SegmentFold::TYPE
             | NodeForget::TYPE => {
                 self.propose(sender, record, client_change(record)?, effects);
-            }
-            RootQuery::TYPE => {
-                let query = record.read::<RootQuery>()?;
-                self.list_roots(sender.peer, record.request_id(), &query, effects);
             }
             KeeperQuery::TYPE => self.on_keeper_query(sender, record, effects)?,
             SweepMark::TYPE => self.on_live_set(sender, record, effects)?,
@@ -238,10 +235,6 @@ impl Master {
         if format <= self.cluster().format {
             let change = ClientChange::Message { record: record.to_keep()? };
             self.propose(sender, record, change, effects);
-        } else if handlers::is_optional(record.message_type()) && self.knows_format() {
-            let refusal =
-                Output::refused(ErrorCode::UnknownType, "some masters are too old for it");
-            self.refuse(sender, record, &refusal, effects);
         } else {
             self.refuse(sender, record, &needs_format(record.layout().name, format), effects);
         }
@@ -264,9 +257,6 @@ impl Master {
             self.refuse_follower(sender.peer, record.request_id(), SweepMark::TYPE, effects);
         } else if !self.cluster().collections.is_building_live_set(round) {
             let text = format!("no task builds the live set of round {round}");
-            self.refuse(sender, record, &Output::refused(ErrorCode::NotAllowed, text), effects);
-        } else if live_set.is_proven != 1 {
-            let text = "a live set of a release before 0.4.0 proves nothing: upgrade this worker";
             self.refuse(sender, record, &Output::refused(ErrorCode::NotAllowed, text), effects);
         } else {
             let change = ClientChange::LiveSet {
@@ -329,7 +319,7 @@ impl Master {
             self.refuse_follower(sender.peer, record.request_id(), NodeRegister::TYPE, effects);
             return Ok(());
         }
-        if introduction.is_some() && !self.knows_format() {
+        if introduction.is_some() && !self.is_upgraded() {
             // An old format has no introductions. That of the node's last start would stay, and make this one look like a copy.
             let refusal = Output::refused(ErrorCode::NoLeader, "this master has not caught up yet");
             self.refuse(sender, record, &refusal, effects);
@@ -378,7 +368,7 @@ impl Master {
             self.read(now, who, effects);
             return Ok(());
         }
-        let command = self.cluster().registering(registration, introduction.as_ref());
+        let command = Cluster::registering(registration, introduction.as_ref());
         self.invoke(now, command, Some(sender), who, effects);
         Ok(())
     }

@@ -84,11 +84,9 @@ impl Master {
         let membership = self.cluster().rings.standing(new.node).map(|it| it.membership);
         match (self.hindrance(new.node, &new.address, by, effects), membership) {
             (Some(Hindrance::Untried), _) => return Err(being_probed()),
-            (Some(_), None | Some(Membership::Spare)) if self.cluster().format >= 3 => {
-                new.weight = 0
-            }
+            (Some(_), None | Some(Membership::Spare)) => new.weight = 0,
             // The registration would make the node a member.
-            (Some(hindrance), None | Some(Membership::Unresponsive)) => {
+            (Some(hindrance), Some(Membership::Unresponsive)) => {
                 return Err(Output::refused(ErrorCode::Unavailable, hindrance.into_text()));
             }
             _ => {}

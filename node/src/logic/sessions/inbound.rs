@@ -226,7 +226,7 @@ impl Sessions {
         record: &Record<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), RecordError> {
-        let (hello, [version, address, name]) = record.open::<Hello, 3>()?;
+        let (hello, [_, address, name]) = record.open::<Hello, 3>()?;
         let wrong = RecordError::Value { message_type: Hello::TYPE, field: "role" };
         let role = Role::from_wire(hello.role).ok_or(wrong)?;
         let node = record.node();
@@ -243,8 +243,9 @@ impl Sessions {
             return Ok(());
         }
         let cluster = hello.cluster_uuid.into();
-        if let Some((code, text)) = mismatch(&self.identity, role, hello.protocol_version, cluster)
-        {
+        let fault = mismatch(&self.identity, role, hello.protocol_version, cluster)
+            .or_else(|| too_old(role, hello.format));
+        if let Some((code, text)) = fault {
             self.counters.hellos_refused += 1;
             let refusal = Refusal::new(code, Hello::TYPE, text);
             self.refuse(origin, record.request_id(), &refusal, deliver);
@@ -291,7 +292,7 @@ impl Sessions {
         deliver(NetworkEvent::Joined {
             sender,
             address,
-            format: proto::released::format_of_peer(hello.format, version),
+            format: hello.format,
             introduction: Box::new(introduction),
         });
         Ok(())
@@ -398,4 +399,16 @@ impl Sessions {
             deliver(NetworkEvent::Gone { sender });
         }
     }
+}
+
+/// Returns the reason to refuse a node that is older than the previous release. Clients state no format.
+fn too_old(role: Role, format: u32) -> Option<(ErrorCode, String)> {
+    if matches!(role, Role::Client | Role::Gateway) || format >= proto::PREVIOUS_FORMAT {
+        return None;
+    }
+    let text = format!(
+        "the {role} is older than Remuda 0.5.0, and cannot run beside this release: make a backup, stop all \
+         nodes, install the new release on each, and start them"
+    );
+    Some((ErrorCode::OtherVersion, text))
 }

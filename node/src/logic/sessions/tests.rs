@@ -208,6 +208,7 @@ fn hello(node: u128, generation: u64, sequence: u64, role: Role) -> Vec<u8> {
         protocol_version: PROTOCOL_VERSION,
         role: role.to_wire(),
         cluster_uuid: CLUSTER.to_wire(),
+        format: proto::FORMAT,
         ..Default::default()
     };
     let mut record = encode(&hello, &[b"1.0", b""]);
@@ -457,6 +458,30 @@ fn a_peer_of_another_cluster_or_version_learns_which_side_to_change() {
         let (code, text) = mismatch(&own, Role::Worker, version, CLUSTER).unwrap();
         assert_eq!(code, ErrorCode::OtherVersion);
         assert!(text.ends_with(&format!("on the {side}'s side")), "{text}");
+    }
+}
+
+#[test]
+fn a_node_from_before_the_previous_release_is_refused_and_a_client_is_not() {
+    for (role, format, is_accepted) in [
+        (Role::Worker, 0, false),
+        (Role::Master, proto::PREVIOUS_FORMAT - 1, false),
+        (Role::Storage, proto::PREVIOUS_FORMAT, true),
+        (Role::Balancer, proto::FORMAT + 1, true),
+        (Role::Client, 0, true),
+    ] {
+        let mut pair = Pair::new();
+        let hello = Hello {
+            protocol_version: PROTOCOL_VERSION,
+            role: role.to_wire(),
+            format,
+            ..Hello::default()
+        };
+        let mut record = encode(&hello, &[b"1.0", b""]);
+        stamp(&mut record, NodeId(9), 1, 1);
+        pair.server_receives_from(b"peer", &record);
+        let has_joined = matches!(pair.at_server[..], [Seen::Joined(_)]);
+        assert_eq!(has_joined, is_accepted, "{role} of format {format}");
     }
 }
 

@@ -37,7 +37,12 @@ impl RawClient {
         self.generation += 1;
         self.sequence = 0;
         let role = Role::Client.to_wire();
-        let hello = Hello { protocol_version: PROTOCOL_VERSION, role, ..Hello::default() };
+        let hello = Hello {
+            protocol_version: PROTOCOL_VERSION,
+            role,
+            format: proto::FORMAT,
+            ..Hello::default()
+        };
         self.send(encode(&hello, &[b"stranger", b""]), 1);
     }
 

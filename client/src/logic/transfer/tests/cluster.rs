@@ -41,8 +41,6 @@ pub(super) enum Behavior {
     Busy(u32),
     /// Sends wrong bytes.
     Damaged,
-    /// Knows no proofs, like a node before 0.5.0.
-    Old,
 }
 
 #[derive(Debug)]
@@ -547,7 +545,7 @@ impl FakeNode {
                 *left -= 1;
                 return refused(ErrorCode::Busy);
             }
-            Behavior::Well | Behavior::Refuses(_) | Behavior::Damaged | Behavior::Old => {}
+            Behavior::Well | Behavior::Refuses(_) | Behavior::Damaged => {}
         }
         if let Some(holder) = self.holder
             && record.read::<BlockGet>().is_ok_and(|it| it.address_length > 0)
@@ -615,16 +613,7 @@ impl FakeNode {
                 let range = get.offset as usize..(get.offset + get.length) as usize;
                 let block_length = content.len() as u64;
                 let block_uuid = get.block_uuid;
-                if get.wants_proof == 1 && self.mood == Behavior::Old {
-                    let head = BlockContent {
-                        envelope,
-                        block_uuid,
-                        block_length,
-                        offset: get.offset,
-                        ..Default::default()
-                    };
-                    return Some(encode(&head, &[&content[range]]));
-                } else if get.wants_proof == 1 {
+                if get.wants_proof == 1 {
                     let head =
                         BlockRange { envelope, block_uuid, block_length, ..Default::default() };
                     return Some(encode(&head, &[&proto::proof::prove(&content), &content[range]]));

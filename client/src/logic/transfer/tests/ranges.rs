@@ -31,9 +31,9 @@ fn only_the_pieces_of_a_range_travel() {
 
 #[test]
 fn a_range_comes_right_past_wrong_silent_and_old_nodes() {
-    use Behavior::{Damaged, Old, Silent, Well};
+    use Behavior::{Damaged, Silent, Well};
     let content = bytes(LENGTH, 2);
-    for moods in [[Damaged, Well], [Silent, Well], [Old, Old], [Damaged, Old], [Old, Damaged]] {
+    for moods in [[Damaged, Well], [Silent, Well]] {
         let mut cluster = stored(&content, moods.clone());
         let get = cluster.get_range(block_of(&content), LENGTH, 100_000..300_000);
         cluster.run();

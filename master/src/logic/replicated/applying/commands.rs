@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::notices::{Notices, read_logged_cause, write_logged_cause};
 use node::logic::network::Introduction;
 use proto::access::PublicKey;
 use proto::ids::{
     Epoch, FileId, Incarnation, JobId, LogIndex, NodeId, RequestId, RingVersion, StoreId,
 };
 use proto::messages::node::RegisterMove;
-use proto::released::{Notices, read_logged_cause, write_logged_cause};
 use proto::status::{Cause, Role, TaskState};
 use serde::{Deserialize, Serialize};
 

@@ -70,11 +70,6 @@ pub(crate) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
     })
 }
 
-/// Returns true for a change that its sender can do without, so it should not wait for an upgrade.
-pub(crate) fn is_optional(message_type: u8) -> bool {
-    [JobLabel::TYPE, JobReuse::TYPE, RetryTasks::TYPE, JobTrouble::TYPE].contains(&message_type)
-}
-
 impl Cluster {
     /// Applies a record from the log.
     pub(crate) fn apply_message(&mut self, entry: Entry, record: &[u8]) -> Output {

@@ -5,6 +5,7 @@ pub(crate) mod entry;
 pub(crate) mod handlers;
 pub(crate) mod happenings;
 pub mod history;
+pub mod notices;
 pub mod output;
 pub(crate) mod restore;
 pub mod sessions;

@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 
+use crate::logic::replicated::applying::notices::{read_logged_cause, write_logged_cause};
+use crate::logic::replicated::rules::Rule;
 use proto::ids::JobId;
 use proto::messages::job::{AttemptList, AttemptLog};
 use proto::record::encode;
-use proto::released::{read_logged_cause, write_logged_cause};
 use proto::status::Cause;
 use proto::wire::bytes_of;
 
@@ -24,16 +25,19 @@ impl Cluster {
     /// Keeps the output of `tasks`, which belong to a run that was just recorded or refused.
     pub(crate) fn keep_log(&mut self, run: &ReportedRun, tasks: &Range<u64>, is_counted: bool) {
         let Some(job) = self.jobs.get(&run.job) else { return };
-        if self.format < 2 || run.segment.is_nil() || tasks.end > job.task_count {
+        if !self.follows(Rule::KeepsAttemptLogs)
+            || run.segment.is_nil()
+            || tasks.end > job.task_count
+        {
             return;
         }
         let number = job.earlier_attempts(tasks.clone()).1.saturating_add(u32::from(!is_counted));
+        let keeps_files = self.follows(Rule::KeepsAttemptFiles);
         let logs = self.attempt_logs.entry(run.job).or_default();
         let ReportedRun { state, exit_code, segment, .. } = *run;
         // A master of 0.4.0 must come to the same state.
         let cause = write_logged_cause(run.cause, run.notices);
         let key = (tasks.start, run.attempt);
-        let keeps_files = self.format >= 5;
         logs.insert(
             key,
             Log { end: tasks.end, number, state, exit_code, cause, segment, keeps_files },

@@ -13,6 +13,7 @@ use crate::logic::replicated::data::collections::{
     Collections, FIRST_BACKOFF_US, PERIOD_KEY, PERIOD_S, SECOND_US,
 };
 use crate::logic::replicated::data::merges::internal_job;
+use crate::logic::replicated::rules::Rule;
 use crate::logic::replicated::work::jobs::Job;
 use crate::logic::replicated::work::submissions::digest;
 
@@ -67,7 +68,7 @@ impl Cluster {
         let round = self.collections.round();
         let failures = self.collections.failures;
         let mut options = Options::default();
-        options.follows_output_trees = self.format >= 2;
+        options.follows_output_trees = self.follows(Rule::FollowsOutputTrees);
         let (task, resolved) = internal_job(name, failures, Runtime::Mark { round }, &options);
         if self.jobs.contains_key(&task) {
             // A user's job already has this UUID.
@@ -88,7 +89,7 @@ impl Cluster {
     /// Removes the internal job that has finished. If it produced no live set, the round backs off
     /// and retries.
     pub(crate) fn mark_task_ended(&mut self, task: JobId, log_time_us: u64) {
-        if let Some(job) = self.jobs.remove(&task).filter(|_| self.format >= 4) {
+        if let Some(job) = self.jobs.remove(&task).filter(|_| self.follows(Rule::TracksLosses)) {
             self.losses.pause(job.submitted_us, log_time_us);
         }
         self.collections.task = None;
@@ -112,7 +113,7 @@ impl Cluster {
             && self.collections.lacks_live_set()
             && !self.backups.is_running(log_time_us)
         {
-            if self.format >= 4 {
+            if self.follows(Rule::TracksLosses) {
                 self.losses.proven_round = round;
             }
             self.collections.live_set = pages.into();

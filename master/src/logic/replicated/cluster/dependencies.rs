@@ -12,6 +12,7 @@ use proto::wire::bytes_of;
 
 use super::Cluster;
 use crate::logic::replicated::applying::output::Output;
+use crate::logic::replicated::rules::Rule;
 use crate::logic::replicated::work::dependencies::Dependent;
 use crate::logic::replicated::work::jobs::{Job, NOT_READY};
 
@@ -35,7 +36,9 @@ impl Cluster {
         let original = |other| Some(self.jobs.get(&other)?.original(other));
         let originals: BTreeSet<JobId> = options.needed_jobs().filter_map(original).collect();
         let may_wait = |job: &&mut Arc<Job>| job.is_held || !originals.is_empty();
-        if let Some(job) = self.jobs.get_mut(&id).filter(may_wait).filter(|_| self.format >= 4) {
+        if self.follows(Rule::RecordsReadiness)
+            && let Some(job) = self.jobs.get_mut(&id).filter(may_wait)
+        {
             Arc::make_mut(job).added.ready_us = NOT_READY;
         }
         if originals.is_empty() {
@@ -77,7 +80,7 @@ impl Cluster {
 
     /// Starts the jobs that wait for retries which add up only since format 4.
     pub(crate) fn recheck_all_dependents(&mut self, index: LogIndex, log_time_us: u64) {
-        if self.format >= 4 {
+        if self.follows(Rule::AddsUpRetries) {
             self.recheck(
                 self.dependencies.dependents.keys().copied().collect(),
                 index,
@@ -165,7 +168,7 @@ impl Cluster {
     /// Removes a forgotten job from the index of retries.
     pub(crate) fn remove_retry(&mut self, id: JobId, job: &Job) {
         self.retries.remove(&(job.original(id), id));
-        let has_shrunk = self.format >= 4 && !job.done.is_empty();
+        let has_shrunk = self.follows(Rule::AddsUpRetries) && !job.done.is_empty();
         if let Some(first) = self.jobs.get_mut(&job.original(id)).filter(|_| has_shrunk) {
             Arc::make_mut(first).added.shrunk_index = self.applied.0;
         }
@@ -224,13 +227,14 @@ impl Cluster {
             return self.is_whole_done(after.job);
         }
         self.jobs.get(&after.job).is_some_and(|job| job.state.is_final())
-            && (self.format < 4 || self.parts(after.job).all(|(_, part)| part.state.is_final()))
+            && (!self.follows(Rule::AddsUpRetries)
+                || self.parts(after.job).all(|(_, part)| part.state.is_final()))
     }
 
     /// Returns true if all tasks of job `id` are done, in the job itself or in retries.
     pub(super) fn is_whole_done(&self, id: JobId) -> bool {
         self.jobs.get(&self.effective_job(id)).is_some_and(|job| job.state == JobState::Done)
-            || self.format >= 4 && self.is_done_in_parts(id)
+            || self.follows(Rule::AddsUpRetries) && self.is_done_in_parts(id)
     }
 
     /// Returns job `id`, or one retry that has all of its missing tasks. This needs no numbers of

@@ -8,6 +8,7 @@ use imbl::OrdMap;
 use proto::ids::{Epoch, JobId, LogIndex};
 
 use super::Cluster;
+use crate::logic::replicated::rules::Rule;
 use crate::logic::replicated::work::grants::{
     FIRST_GROUP, FeedEntry, GrantKey, OPEN_GRANTS, receivers,
 };
@@ -137,8 +138,11 @@ impl Cluster {
                 break;
             };
             self.ended.remove(&oldest);
-            self.feed_floor =
-                if self.format < 4 { oldest.0 } else { self.feed_floor.max(oldest.0) };
+            self.feed_floor = if self.follows(Rule::RaisesFeedFloor) {
+                self.feed_floor.max(oldest.0)
+            } else {
+                oldest.0
+            };
         }
     }
 

@@ -7,13 +7,17 @@ use proto::description::Start;
 use proto::ids::{JobId, LogIndex};
 
 use super::Cluster;
+use crate::logic::replicated::rules::Rule;
 use crate::logic::replicated::work::jobs::Job;
 use crate::logic::replicated::work::stops::Stop;
 
 impl Cluster {
     /// Records that some tasks of a job have been cancelled, by a user or by the job's end.
     pub(super) fn begin_stop(&mut self, id: JobId, index: LogIndex) {
-        let Some(job) = self.jobs.get(&id).filter(|_| self.format >= 5) else { return };
+        let Some(job) = self.jobs.get(&id).filter(|_| self.follows(Rule::AwaitsCancelledTasks))
+        else {
+            return;
+        };
         let may_run = !job.shares.is_empty() && job.finished_count() < job.task_count;
         if may_run && is_in_place(job) {
             let original = job.original(id);

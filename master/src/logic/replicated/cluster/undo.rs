@@ -18,6 +18,7 @@ use crate::logic::replicated::data::trash::{
 };
 use crate::logic::replicated::people::access::not_allowed;
 use crate::logic::replicated::people::access_changes::text;
+use crate::logic::replicated::rules::Rule;
 use crate::logic::replicated::work::attempt_logs::Log;
 use crate::logic::replicated::work::checkpoints::Key;
 use crate::logic::replicated::work::jobs::Job;
@@ -117,7 +118,7 @@ impl Cluster {
     }
 
     fn has_trash(&self) -> bool {
-        self.format >= 5 && self.undo_time_us() > 0
+        self.follows(Rule::KeepsTrash) && self.undo_time_us() > 0
     }
 
     fn bring_back(&mut self, key: &(LogIndex, String), entry: &Entry) -> Result<(), Output> {

@@ -15,17 +15,17 @@ use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::{Change, Cluster};
 
 impl Cluster {
-    /// Returns the command that registers a node in the cluster's data format.
-    pub(crate) fn registering(&self, new: Registration, by: Option<&Introduction>) -> Command {
-        match by.filter(|it| it.start != 0 && self.format >= 3) {
+    /// Returns the command that registers a node.
+    pub(crate) fn registering(new: Registration, by: Option<&Introduction>) -> Command {
+        match by.filter(|it| it.start != 0) {
             Some(introduction) => Command::Introduce(new, introduction.clone()),
             None => Command::Register(new),
         }
     }
 
-    /// Returns true if the state could hold this process's introduction, and lacks it.
+    /// Returns true if the state lacks this process's introduction.
     pub(crate) fn awaits_introduction(&self, node: NodeId, by: &Introduction) -> bool {
-        self.format >= 3 && by.start != 0 && self.profiles.introduction(node) != Some(by)
+        by.start != 0 && self.profiles.introduction(node) != Some(by)
     }
 
     /// Refuses a process whose data folder has missed a start of its node. It was copied, or rolled

@@ -14,6 +14,7 @@ use super::access::{Actor, Key, Person, checked_name, not_allowed};
 use crate::logic::replicated::applying::entry::Entry;
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::{Change, Cluster};
+use crate::logic::replicated::rules::Rule;
 
 /// The most jobs with a rank. Every balancer gets the whole table at each change.
 const RANKS: usize = 1_000;
@@ -164,6 +165,7 @@ pub(crate) fn revoke(record: &Record<'_>) -> Result<Change, RecordError> {
     let meant = PublicKey(revoke.public_key);
     let name = text(name);
     Ok(closed(move |cluster, entry| {
+        let reinstates_tokens = cluster.follows(Rule::ReinstatesTokens);
         let access = &mut cluster.access;
         let at = (entry.index, entry.log_time_us);
         let is_meant = |key: PublicKey, it: &Key| match name.as_str() {
@@ -184,7 +186,7 @@ pub(crate) fn revoke(record: &Record<'_>) -> Result<Change, RecordError> {
                 return Err(not_allowed(text));
             }
         }
-        if cluster.format >= 4 {
+        if reinstates_tokens {
             // Without its end, a token cannot return after a wrong date.
             for (key, _) in access.keys.iter().filter(|(key, it)| is_meant(**key, it)) {
                 cluster.tokens.0.remove(key);

@@ -14,6 +14,7 @@ use super::access_changes::{closed, restricted, text};
 use crate::logic::replicated::applying::history::Event;
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::{Change, Cluster};
+use crate::logic::replicated::rules::Rule;
 
 /// The most valid tokens. Each gateway fetches all of them every two seconds.
 const TOKENS: usize = 2_000;
@@ -39,7 +40,11 @@ pub(crate) fn add(record: &Record<'_>) -> Result<Change, RecordError> {
         }
         checked_name(name)?;
         let is_kept = |key: &PublicKey| {
-            cluster.access.keys.get(key).is_some_and(|it| !it.is_revoked || cluster.format >= 4)
+            cluster
+                .access
+                .keys
+                .get(key)
+                .is_some_and(|it| !it.is_revoked || cluster.follows(Rule::ReinstatesTokens))
         };
         cluster.tokens =
             Tokens(cluster.tokens.0.clone().into_iter().filter(|it| is_kept(&it.0)).collect());
@@ -85,8 +90,11 @@ impl Cluster {
 
     /// Makes the tokens valid again that only a wrong date has ended.
     pub(crate) fn reinstate_tokens(&mut self, (index, log_time_us): (LogIndex, u64)) {
+        if !self.follows(Rule::ReinstatesTokens) {
+            return;
+        }
         let now_us = self.history.unix_us(log_time_us);
-        for (key, end_us) in self.tokens.0.iter().filter(|it| self.format >= 4 && now_us < *it.1) {
+        for (key, end_us) in self.tokens.0.iter().filter(|it| now_us < *it.1) {
             let has_expired =
                 |it: &&Key| it.is_revoked && *end_us <= self.history.unix_us(it.since_us);
             let Some(it) = self.access.keys.get(key).filter(has_expired).cloned() else { continue };
@@ -99,7 +107,7 @@ impl Cluster {
 
     /// Returns the time until an invitation ends. From format 4 on, time without a leader counts.
     pub(crate) fn invitation_left_us(&self, it: &Key, log_time_us: u64) -> u64 {
-        let now_us = match self.format >= 4 {
+        let now_us = match self.follows(Rule::AgesInvitations) {
             true => it.since_us.saturating_add(self.history.elapsed_us(it.since_us, log_time_us)),
             false => log_time_us,
         };

@@ -15,6 +15,7 @@ use super::retention::ENTRY_JOBS;
 use crate::logic::replicated::applying::commands::JobChange;
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
+use crate::logic::replicated::rules::Rule;
 
 impl Cluster {
     /// Returns the refusal for a request about a job that is not listed.
@@ -175,8 +176,8 @@ impl Cluster {
         self.read_jobs.drop_due(log_time_us);
         let dropped = remembered - self.remembered_count();
         for &id in jobs {
-            let is_used =
-                self.is_needed(id) || self.format >= 4 && self.is_in_use_again(id, log_time_us);
+            let is_used = self.is_needed(id)
+                || self.follows(Rule::AddsUpRetries) && self.is_in_use_again(id, log_time_us);
             if self.jobs.get(&id).is_some_and(|job| job.state.is_final()) && !is_used {
                 self.forget(id, log_time_us);
             }
