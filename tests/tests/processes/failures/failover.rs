@@ -167,7 +167,9 @@ fn a_late_result_from_a_hung_worker_is_accepted() {
     let shape = ["--masters", "1", "--storage", "1", "--slots", "1", "--no-restart"];
     let cluster = Cluster::start(&shape);
     // The first attempt ends while its worker hangs. The second would run for an hour and fail.
-    let script = "if mkdir $TOLD/first; then sleep 1; touch $TOLD/over; exit 0; fi
+    let script = "if mkdir $TOLD/first; then
+                    until test -e $TOLD/go; do sleep 0.05; done; touch $TOLD/over; exit 0
+                  fi
                   touch $TOLD/second; sleep 3600; exit 9";
     let (job, reported) = submit_script(&cluster, script, &[]);
     let has = |name: &'static str| until(name, LONG, || reported.join(name).exists().then_some(()));
@@ -182,6 +184,7 @@ fn a_late_result_from_a_hung_worker_is_accepted() {
         cluster.tier("worker").into_iter().find(|it| busy(it))
     });
     let frozen = Frozen::freeze(worker.pid.unwrap());
+    std::fs::write(reported.join("go"), "").unwrap();
     has("over");
     has("second");
     drop(frozen);

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
@@ -431,9 +431,12 @@ fn blocks_are_fetched_on_demand_and_cached_across_restarts() {
     let path = mounted.path("names/sparse");
     assert_eq!(fs::metadata(&path).unwrap().len(), 10 * gib);
     let read = |offset: u64| {
-        // A shorter read would fetch only a range.
+        // A shorter request would fetch only a range. The page cache would cut this one into those of its
+        // read-ahead, which stays at 128 KiB if `/sys` is read-only.
         let mut buffer = vec![1; 512 << 10];
-        fs::File::open(&path).unwrap().read_exact_at(&mut buffer, offset).unwrap();
+        let direct = rustix::fs::OFlags::DIRECT.bits().cast_signed();
+        let file = fs::File::options().read(true).custom_flags(direct).open(&path).unwrap();
+        file.read_exact_at(&mut buffer, offset).unwrap();
         buffer[..4_096].to_vec()
     };
     assert!(read(9 * gib) == written);
