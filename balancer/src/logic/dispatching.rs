@@ -166,7 +166,7 @@ impl Balancer {
             let opened = record.and_then(|record| record.open::<JobSubmit, 3>().ok());
             let Some((_, [_, _, description])) = opened else { continue };
             let record = encode(&query, &[description]);
-            if let Some(worker) = self.workers.next_to_ask() {
+            if let Some(worker) = self.workers.next_to_ask(job.owner) {
                 effects.push(NetworkEffect::Send { to: Peer::Inbound(worker), record });
             }
         }

@@ -594,9 +594,13 @@ impl Workers {
     }
 
     /// Picks the worker for the next locality query, round-robin.
-    pub(super) fn next_to_ask(&mut self) -> Option<Inbound> {
-        let takes =
-            |worker: &&Worker| worker.group == self.group && worker.standing == WorkerState::Takes;
+    pub(super) fn next_to_ask(&mut self, owner: OwnerId) -> Option<Inbound> {
+        // The question has the job's description, which another person's worker must not learn.
+        let takes = |worker: &&Worker| {
+            worker.group == self.group
+                && worker.standing == WorkerState::Takes
+                && worker.owner.serves(owner)
+        };
         let behind = self.workers.range((Bound::Excluded(self.asked), Bound::Unbounded));
         let mut in_turn = behind.chain(&self.workers);
         let (&node, worker) = in_turn.find(|(_, worker)| takes(worker))?;

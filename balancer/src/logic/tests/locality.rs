@@ -112,6 +112,29 @@ fn locality_is_not_queried_if_all_workers_share_a_machine() {
     assert_eq!(scene.question(), None);
 }
 
+#[test]
+fn a_personal_worker_is_not_asked_about_the_job_of_another_person() {
+    let mut scene = Scene::primary(1);
+    for machine in 1..=2 {
+        let mut worker = scene.worker(machine, 1);
+        worker.permit = Some(proto::access::Permit {
+            key: proto::access::PublicKey([machine as u8; 32]),
+            role: proto::status::KeyRole::Worker,
+            node: worker.node,
+            owner: proto::access::OwnerId::of("ann"),
+        });
+        let machine_uuid = MachineId(machine).to_wire();
+        let heartbeat = WorkerHeartbeat { machine_uuid, ..scene.beat(&worker, 2) };
+        scene.receive_from_worker(&worker, &encode(&heartbeat, &[b""]));
+    }
+    let shared = scene.worker(3, 1);
+    let heartbeat =
+        WorkerHeartbeat { machine_uuid: MachineId(3).to_wire(), ..scene.beat(&shared, 2) };
+    scene.receive_from_worker(&shared, &encode(&heartbeat, &[b""]));
+    scene.feed(10, &[grant(JOB, 6, 0..2)], &[reading_job(2)]);
+    assert_eq!(scene.question(), Some((shared.peer, 0, 2)));
+}
+
 /// Measures the microseconds from the end of a task to the next dispatch, with one worker on each
 /// of `machines` machines.
 pub(crate) fn decision_us(machines: u64, is_near: bool) -> f64 {
