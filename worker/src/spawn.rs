@@ -21,6 +21,7 @@ pub(crate) mod programs;
 mod room;
 mod root;
 mod starter;
+mod substitutions;
 mod user;
 mod wire;
 

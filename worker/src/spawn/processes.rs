@@ -44,8 +44,10 @@ const TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A process as described by `/proc/PID/stat`.
 #[derive(Clone, Copy, Debug)]
-struct Process {
-    pid: Pid,
+pub(super) struct Process {
+    pub(super) pid: Pid,
+    /// The CPU time of the process and of the children that it has reaped.
+    pub(super) cpu_ticks: u64,
     parent: i32,
     group: i32,
     session: i32,
@@ -73,6 +75,7 @@ impl Process {
             parent: fields.get(1)?.parse().ok()?,
             group: fields.get(2)?.parse().ok()?,
             session: fields.get(3)?.parse().ok()?,
+            cpu_ticks: fields.get(11..15)?.iter().filter_map(|it| it.parse::<u64>().ok()).sum(),
             start: fields.get(19)?.parse().ok()?,
             resident_pages: fields.get(21)?.parse().ok()?,
         })
@@ -278,18 +281,18 @@ pub fn children() -> io::Result<Vec<Pid>> {
     Ok(Process::children()?.iter().map(|child| child.pid).collect())
 }
 
-/// Returns true if a descendant of this process still runs in its session. A daemon has left that.
-pub(super) fn has_attached_descendant() -> bool {
+/// Returns the descendants of this process that still run in its session. A daemon has left that.
+pub(super) fn attached_descendants() -> Vec<Process> {
     // Without `EXITED`, this fails if no child lives, which spares most tasks a walk through `/proc`.
     let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     if waitid(WaitId::All, options).is_err() {
-        return false;
+        return Vec::new();
     }
     // A parent may end during the walk, but the session stays.
     let own = rustix::process::getpid();
     let is_attached =
         |it: &Process| it.pid != own && !it.is_ended && it.session == own.as_raw_nonzero().get();
-    Process::all().is_ok_and(|all| all.iter().any(is_attached))
+    Process::all().unwrap_or_default().into_iter().filter(is_attached).collect()
 }
 
 /// Kills every child of this process and waits briefly for one to exit. If this process is a

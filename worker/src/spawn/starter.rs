@@ -31,6 +31,7 @@ use super::launch::launch;
 use super::pipes::{StreamPipe, await_last_words};
 use super::processes;
 use super::programs::look_up;
+use super::substitutions::Substitutions;
 use super::wire::{Answer, Blame, Command, Incoming, Request, encode, receive};
 
 /// The number of rounds of killing leftover processes, which may fork as fast as they are found.
@@ -63,9 +64,12 @@ pub fn helper_main() -> ExitCode {
     // Tasks get no terminal, and a terminal's signals reach only the worker.
     let _ = rustix::process::setsid();
     // A batch system sends SIGTERM to every process, but the worker stops its helpers itself.
-    // Unlike an ignored signal, a handler is not inherited by tasks.
-    // SAFETY: the handler does nothing.
-    unsafe { libc::signal(libc::SIGTERM, ignore as extern "C" fn(i32) as libc::sighandler_t) };
+    // Unlike an ignored signal, a handler is not inherited by tasks. So they also heed SIGINT if the worker
+    // was started in the background, which `substitutions.rs` relies on.
+    for signal in [libc::SIGTERM, libc::SIGINT] {
+        // SAFETY: the handler does nothing.
+        unsafe { libc::signal(signal, ignore as extern "C" fn(i32) as libc::sighandler_t) };
+    }
     let Ok(nothing) = File::open("/dev/null") else { return ExitCode::FAILURE };
     let mut helper = Helper {
         stream,
@@ -77,6 +81,7 @@ pub fn helper_main() -> ExitCode {
         child: None,
         is_terminating: false,
         lingering: None,
+        substitutions: None,
         terminated_orphans: HashSet::new(),
         entered: None,
     };
@@ -126,8 +131,8 @@ impl Child {
     /// Lets the other processes finish their output, after the leader has exited by itself.
     fn await_last_words(&mut self) -> io::Result<()> {
         if self.may_have_last_words.replace(false) {
-            self.is_cut_short =
-                !await_last_words(&mut self.pipes, processes::has_attached_descendant)?;
+            let others_run = || !processes::attached_descendants().is_empty();
+            self.is_cut_short = !await_last_words(&mut self.pipes, others_run)?;
         }
         Ok(())
     }
@@ -241,8 +246,9 @@ struct Helper {
     child: Option<Child>,
     /// True from SIGTERM to SIGKILL.
     is_terminating: bool,
-    /// A leader that exited on SIGTERM while its descendants are still in their grace period.
+    /// A leader that has exited while its descendants have their grace period, or its substitutions work.
     lingering: Option<(Child, Usage)>,
+    substitutions: Option<Substitutions>,
     terminated_orphans: HashSet<Pid>,
     /// The result of entering another root.
     entered: Option<io::Result<()>>,
@@ -279,7 +285,11 @@ impl Helper {
                     }
                     Request::Enter(entrance) => self.entered = Some(entrance.enter()),
                     Request::Terminate { id } => {
-                        for child in self.child.iter().filter(|it| it.id == id) {
+                        // The group of a leader that has exited lives on in its substitutions.
+                        let exited = self.lingering.as_ref().map(|(child, _)| child);
+                        let child = self.child.as_ref().or(exited).filter(|it| it.id == id);
+                        if let Some(child) = child {
+                            self.substitutions = None;
                             self.is_terminating = self.is_reaper;
                             child.may_have_last_words.set(false);
                             // The group may be empty. A stopped process must be resumed to handle
@@ -291,6 +301,7 @@ impl Helper {
                     Request::Kill { id } => {
                         self.is_terminating = false;
                         if let Some((child, usage)) = self.lingering.take() {
+                            child.may_have_last_words.set(false);
                             self.ended(child, &usage)?;
                         }
                         self.child.iter().filter(|it| it.id == id).for_each(Child::kill);
@@ -341,22 +352,39 @@ impl Helper {
             match wait_for(-1, libc::WNOHANG)? {
                 // The leader may have exited just now. Its process ID will not be reused for a long
                 // time.
-                WaitResult::Ended(pid, usage) => match self.child.take_if(|child| child.pid == pid)
-                {
-                    Some(child) if self.is_terminating => self.lingering = Some((child, usage)),
-                    Some(child) => return self.ended(child, &usage),
-                    None => {}
-                },
+                WaitResult::Ended(pid, usage) => {
+                    let Some(child) = self.child.take_if(|child| child.pid == pid) else {
+                        continue;
+                    };
+                    if !self.is_terminating && !self.finds_substitutions(&child) {
+                        return self.ended(child, &usage);
+                    }
+                    self.lingering = Some((child, usage));
+                }
                 WaitResult::Nobody => {
                     let Some((child, usage)) = self.lingering.take() else { return Ok(()) };
                     return self.ended(child, &usage);
                 }
                 WaitResult::NotYet => {
-                    self.terminate_orphans();
+                    if self.is_terminating {
+                        self.terminate_orphans();
+                    } else if !self.substitutions.as_mut().is_some_and(Substitutions::still_work)
+                        && let Some((child, usage)) = self.lingering.take()
+                    {
+                        self.ended(child, &usage)?;
+                    }
                     return Ok(());
                 }
             }
         }
+    }
+
+    /// Returns true if the task of a leader that has exited by itself must last for its substitutions.
+    fn finds_substitutions(&mut self, leader: &Child) -> bool {
+        if self.substitutions.is_none() && self.is_reaper && leader.may_have_last_words.get() {
+            self.substitutions = Substitutions::find();
+        }
+        self.substitutions.is_some()
     }
 
     /// Sends SIGTERM to the processes that a terminated leader has left in other groups, as `timeout` makes
@@ -373,14 +401,15 @@ impl Helper {
     }
 
     fn reap(&mut self) -> io::Result<()> {
-        if self.is_terminating {
-            // A shell dies of SIGTERM at once, while its program may still save its state.
+        let Some(mut child) = self.child.take() else { return Ok(()) };
+        // A shell dies of SIGTERM at once, while its program may still save its state.
+        if self.is_terminating || self.finds_substitutions(&child) {
+            self.child = Some(child);
             self.sweep()?;
             // A traced leader cannot be reaped yet.
             std::thread::sleep(if self.child.is_some() { WAIT_PAUSE } else { Duration::ZERO });
             return Ok(());
         }
-        let Some(mut child) = self.child.take() else { return Ok(()) };
         child.await_last_words()?;
         // Kill the rest of the group. The unreaped leader keeps the group's ID valid.
         child.kill();
@@ -390,6 +419,7 @@ impl Helper {
 
     fn ended(&mut self, mut child: Child, usage: &Usage) -> io::Result<()> {
         self.is_terminating = false;
+        self.substitutions = None;
         self.terminated_orphans.clear();
         child.await_last_words()?;
         let left_no_processes = self.is_reaper && end_rest();
