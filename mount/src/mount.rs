@@ -27,7 +27,7 @@ use crate::remote_store::{Cluster, RemoteStore};
 use crate::result_trees::ResultTrees;
 use crate::sharing::Sharing;
 use crate::thread_pool::ThreadPool;
-use crate::view::View;
+use crate::view::{Scope, View};
 
 /// The default number of threads that receive kernel requests.
 pub const THREADS: usize = 4;
@@ -101,14 +101,23 @@ impl Mount {
     /// # Errors
     /// [`MountError`]. Nothing is mounted on error.
     pub fn start(config: MountConfig<'_>, client: Arc<Client>) -> Result<Mount, MountError> {
-        Mount::with_results(config, client, Arc::default())
+        Mount::of_scope(config, client, Arc::default(), Scope::Cluster)
     }
 
-    /// Works like [`Mount::start`], and also serves the blocks of `results`.
-    pub fn with_results(
+    /// Works like [`Mount::start`], but shows only the jobs that are added. It also serves the blocks of `results`.
+    pub fn for_tasks(
         config: MountConfig<'_>,
         client: Arc<Client>,
         results: Arc<ResultTrees>,
+    ) -> Result<Mount, MountError> {
+        Mount::of_scope(config, client, results, Scope::AddedJobs)
+    }
+
+    fn of_scope(
+        config: MountConfig<'_>,
+        client: Arc<Client>,
+        results: Arc<ResultTrees>,
+        scope: Scope,
     ) -> Result<Mount, MountError> {
         let at = mounting::prepare(config.at)?;
         if lies_inside(config.cache, &at) {
@@ -130,7 +139,7 @@ impl Mount {
         let blocks = Blocks::new(cache, found, limit, Arc::clone(&origin), fetchers);
         let files = Files::new(Arc::new(blocks), origin, workers("mount-lookup", RESOLVERS)?);
         let owner = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
-        let view = Arc::new(View::new(Arc::new(files), owner));
+        let view = Arc::new(View::new(Arc::new(files), owner, scope));
         let invalidations = workers("mount-forget", 1)?;
         let blocks = Arc::clone(view.files().blocks());
         let sharing = Arc::new(Sharing { blocks, thread: workers("mount-share", 1)? });

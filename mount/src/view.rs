@@ -83,8 +83,18 @@ pub(crate) trait Sink: Send + 'static {
     fn end(self, refused: Result<(), Refusal>);
 }
 
+/// What a mount shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// All that the client's key may read.
+    Cluster,
+    /// Only the inputs of the added jobs. Tasks have no key, and must not read with their worker's.
+    AddedJobs,
+}
+
 /// The state of the mounted file system.
 pub(crate) struct View {
+    scope: Scope,
     files: Arc<Files>,
     inodes: Mutex<Inodes>,
     names: Mutex<Listing<Named>>,
@@ -104,8 +114,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl View {
-    pub(crate) fn new(files: Arc<Files>, owner: (u32, u32)) -> View {
+    pub(crate) fn new(files: Arc<Files>, owner: (u32, u32), scope: Scope) -> View {
         View {
+            scope,
             files,
             inodes: Mutex::default(),
             names: Mutex::default(),
@@ -213,8 +224,16 @@ impl View {
         }
     }
 
+    /// Returns the fixed subfolders of one of the mount's own folders.
+    fn folders_in(&self, folder: Inode) -> &'static [(&'static str, Inode)] {
+        match self.scope {
+            Scope::Cluster => folder.folders(),
+            Scope::AddedJobs => &[("jobs", Inode::JOBS)],
+        }
+    }
+
     fn own_folder(&self, folder: Inode, name: &[u8]) -> LookupResult {
-        let folder = folder.folders().iter().find(|(own, _)| own.as_bytes() == name);
+        let folder = self.folders_in(folder).iter().find(|(own, _)| own.as_bytes() == name);
         folder
             .map_or(LookupResult::Nothing, |(_, inode)| LookupResult::Entry(self.own_entry(*inode)))
     }
@@ -443,6 +462,10 @@ impl View {
     ) {
         if let Some(found) = self.known(&PartKey::Job(job), CHANGING) {
             return then(Ok(found));
+        }
+        if self.scope == Scope::AddedJobs {
+            // Unlike `Nothing`, this is not cached, and the job may yet be added.
+            return then(Err(Refusal::NoEntry));
         }
         let view = Arc::clone(self);
         self.files.resolve(move || {

@@ -8,6 +8,7 @@
 //! moves records without interpreting them and has no tier-specific code.
 
 mod access_file;
+pub mod acl;
 pub mod bare;
 pub mod checks;
 pub mod clock;

@@ -14,6 +14,7 @@ mod frozen;
 mod home;
 pub(crate) mod host_files;
 mod launch;
+mod passage;
 mod pipes;
 pub(crate) mod processes;
 pub(crate) mod program_copy;
@@ -148,6 +149,7 @@ type Person = Arc<(TaskUser, Vec<u32>)>;
 struct Shared {
     program: HelperProgram,
     folder: PathBuf,
+    passage: passage::Passage,
     temporary: TemporaryFolders,
     state: Mutex<State>,
 }
@@ -201,10 +203,7 @@ impl Spawner {
         fs::create_dir_all(&folder)?;
         let folder = folder.canonicalize()?;
         let user = program.user;
-        if let Some(user) = user {
-            user.admit(data)?;
-            user.admit(&folder)?;
-        }
+        let passage = passage::Passage::open(data, user)?;
         // Unmount overlays first, so that nothing is removed through them.
         mount::clean_overlays(&folder);
         let mut killed = 0;
@@ -235,8 +234,8 @@ impl Spawner {
             tracing::info!(killed, "the worker ended what its predecessor left running");
         }
         let temporary = TemporaryFolders::open(data)?;
-        if let Some(user) = user {
-            user.admit(temporary.path())?;
+        for folder in [&folder, temporary.path()] {
+            fs::set_permissions(folder, std::os::unix::fs::PermissionsExt::from_mode(0o711))?;
         }
         if let Some(text) = starter::noexec(data) {
             tracing::warn!(
@@ -244,7 +243,7 @@ impl Spawner {
             );
         }
         let state = Mutex::default();
-        let shared = Arc::new(Shared { program, folder, temporary, state });
+        let shared = Arc::new(Shared { program, folder, passage, temporary, state });
         Ok(Spawner {
             shared,
             cgroups: Cgroups::default(),
@@ -252,6 +251,11 @@ impl Spawner {
             person: None,
             root: None,
         })
+    }
+
+    /// Lets the processes of a person reach the worker's folders.
+    pub(crate) fn admit(&self, person: TaskUser) -> io::Result<()> {
+        self.shared.passage.admit(person)
     }
 
     /// Returns a spawner that shares the helpers, and starts processes as this person.
@@ -729,8 +733,10 @@ mod tests {
         let folder = PathBuf::new();
         let helpers = BTreeMap::from([(1, helper.clone())]);
         let state = Mutex::new(State { helpers, ..State::default() });
-        let temporary = TemporaryFolders::open(tempfile::tempdir().unwrap().path()).unwrap();
-        let shared = Arc::new(Shared { program, folder, temporary, state });
+        let data = tempfile::tempdir().unwrap();
+        let passage = passage::Passage::open(data.path(), None).unwrap();
+        let temporary = TemporaryFolders::open(data.path()).unwrap();
+        let shared = Arc::new(Shared { program, folder, passage, temporary, state });
         let incoming = Incoming::default();
         let has_started = false;
         let is_good = false;

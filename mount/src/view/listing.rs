@@ -104,7 +104,7 @@ impl View {
             Inode::JOBS => self.list_jobs(offset, sink),
             Inode::ROOT | Inode::TREES => {
                 if !self.list_dots(inode, Inode::ROOT, offset, &mut sink) {
-                    for (next, (name, folder)) in (DOTS + 1..).zip(inode.folders()) {
+                    for (next, (name, folder)) in (DOTS + 1..).zip(self.folders_in(inode)) {
                         let entry = self.own_entry(*folder);
                         if next > offset && self.give(&mut sink, next, name.as_bytes(), &entry) {
                             break;

@@ -74,7 +74,7 @@ fn view_with_space(folder: &std::path::Path, space: usize) -> (Arc<View>, FileId
     let fetch = workers("test-fetch", 100);
     let blocks = Blocks::new(cache, found, 1 << 20, Arc::clone(&origin), fetch);
     let files = Files::new(Arc::new(blocks), origin, workers("test-lookup", space));
-    (Arc::new(View::new(Arc::new(files), (0, 0))), file)
+    (Arc::new(View::new(Arc::new(files), (0, 0), Scope::Cluster)), file)
 }
 
 fn look(view: &Arc<View>, folder: Inode, name: &str) -> Result<Inode, Refusal> {

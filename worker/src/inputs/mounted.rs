@@ -189,7 +189,7 @@ impl Mounted {
         let cache = &*cache;
         let cache_bytes = self.cache_bytes;
         let config = MountConfig { at, cache, cache_bytes, threads: THREADS };
-        let mount = Mount::with_results(config, self.client.clone(), self.results.clone())?;
+        let mount = Mount::for_tasks(config, self.client.clone(), self.results.clone())?;
         *self.sharing.lock() = mount.sharing();
         Ok(mount)
     }

@@ -199,7 +199,16 @@ impl RuntimeContext {
 
     /// Returns the context for the tasks of a system user, or of the default user if it is empty.
     pub(super) fn for_user(&self, name: &str) -> RuntimeContext {
-        let person = (!name.is_empty()).then(|| TaskUser::of_owner(name)).transpose();
+        let admit = || {
+            let (user, groups) = TaskUser::of_owner(name)?;
+            self.spawner.admit(user).map_err(|error| {
+                format!(
+                    "cannot put {name:?} into the access list of the worker's data folder: {error}"
+                )
+            })?;
+            Ok::<_, String>((user, groups))
+        };
+        let person = (!name.is_empty()).then(admit).transpose();
         let spawner = self.spawner.for_person(person.clone().unwrap_or_default());
         let account = crate::spawn::account::variables(spawner.user().map(|user| user.uid));
         RuntimeContext { account, spawner, user_fault: person.err(), ..self.clone() }

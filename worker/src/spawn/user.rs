@@ -3,9 +3,9 @@
 //!
 //! The helper switches to that user at startup, before it starts any process.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::account::Account;
@@ -86,12 +86,9 @@ impl TaskUser {
         Ok(())
     }
 
-    /// Lets this user traverse one of the worker's folders. Fails if a parent folder blocks the
-    /// way.
-    pub(super) fn admit(self, folder: &Path) -> io::Result<()> {
-        let mode = fs::metadata(folder)?.permissions().mode();
-        fs::set_permissions(folder, Permissions::from_mode(mode | PASS))?;
-        match self.closed(folder)? {
+    /// Fails if a folder above the worker's data folder blocks the way.
+    pub(super) fn check_way_to(self, data: &Path) -> io::Result<()> {
+        match self.closed(data.parent().unwrap_or(data))? {
             None => Ok(()),
             Some(closed) => Err(io::Error::other(format!(
                 "tasks run as user {}, who cannot pass through {}: let everybody pass (chmod o+x), \
@@ -154,6 +151,9 @@ fn find(wanted: &str) -> Option<TaskUser> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     fn known(name: &str) -> Option<TaskUser> {
@@ -191,13 +191,10 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let stranger = TaskUser { uid: 4_000_000_000, gid: 4_000_000_000 };
         let inner = place.path().join("inner");
-        fs::create_dir(&inner).unwrap();
         fs::set_permissions(place.path(), Permissions::from_mode(0o700)).unwrap();
-        let error = stranger.admit(&inner).unwrap_err().to_string();
+        let error = stranger.check_way_to(&inner).unwrap_err().to_string();
         assert!(error.contains(&format!("through {}:", place.path().display())), "{error}");
         fs::set_permissions(place.path(), Permissions::from_mode(0o711)).unwrap();
-        fs::set_permissions(&inner, Permissions::from_mode(0o700)).unwrap();
-        stranger.admit(&inner).unwrap();
-        assert_eq!(fs::metadata(&inner).unwrap().permissions().mode() & 0o777, 0o701);
+        stranger.check_way_to(&inner).unwrap();
     }
 }

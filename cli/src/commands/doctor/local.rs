@@ -27,7 +27,9 @@ pub(super) fn check(cluster: &ClusterArgs) -> Result<Vec<Finding>, Failure> {
     findings.extend(checks::reach(&masters));
     findings.extend(variable("REMUDA_NODE_LISTEN").as_deref().and_then(port));
     let user = variable("REMUDA_WORKER_USER").unwrap_or_default();
-    findings.extend(worker::checks::before_joining(existing, &user));
+    // A worker lets its tasks through the data folder itself.
+    let above = if existing == data { data.parent().unwrap_or(existing) } else { existing };
+    findings.extend(worker::checks::before_joining(above, &user));
     Ok(findings)
 }
 

@@ -161,6 +161,15 @@ fn a_worker_that_is_root_runs_tasks_as_their_owners() {
     site.ok("remuda access set anna --system-user ann");
     site.prints(report, "ann\n54321 54322\n/home/ann\n");
     site.prints("as anna run --input folder -- sh -c 'cat $REMUDA_INPUTS/folder/file'", "a\n");
+    // No other account passes the data folder, and tasks see no more of the cluster than their inputs.
+    site.prints(
+        "cd worker-2; for id in 54321 65534 54323; do
+            setpriv --reuid $id --regid 65534 --clear-groups test -x . && echo $id; done; true",
+        "54321\n65534\n",
+    );
+    if has(Need::Fuse) {
+        site.prints("run -- ls $PWD/worker-2/mount", "jobs\n");
+    }
     site.prints("as anna run --workdir folder -- sh -c 'echo b >> file; cat file'", "a\nb\n");
     site.prints(
         "run -- sh -c 'cat /proc/$PPID/environ /proc/self/environ | grep -ac JOIN || true'",
