@@ -18,7 +18,7 @@ pub enum FrontEnd {
 }
 
 /// The options that are not declared, and that messages name: the flag, the key and the method.
-const OTHERS: [[&str; 3]; 20] = [
+const OTHERS: [[&str; 3]; 21] = [
     ["after-each", "after_each", "after_each"],
     ["array", "array", "array"],
     ["conda", "conda", "import_conda"],
@@ -29,6 +29,7 @@ const OTHERS: [[&str; 3]; 20] = [
     ["fresh", "fresh", "fresh"],
     ["image", "image", "import_image"],
     ["in-place", "in_place", "in_place"],
+    ["include", "include", "include"],
     ["input", "inputs", "input"],
     ["keep-links", "keep_links", "keep_links"],
     ["overwrite", "overwrite", "overwrites"],

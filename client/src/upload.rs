@@ -108,7 +108,7 @@ impl Client {
         for input in inputs {
             let options = extras.folder_options(&input);
             let DraftInput { name, from, entry } = input;
-            let mut source = self.input(from, options, &mut so_far, progress)?;
+            let mut source = self.input(from, &options, &mut so_far, progress)?;
             if let (InputSource::Tree { tree: file, length }, Some(path)) =
                 (&source, &extras.left_out)
                 && name == WORKDIR_INPUT
@@ -186,7 +186,7 @@ impl Client {
     fn input(
         &self,
         from: InputFrom,
-        options: FolderOptions,
+        options: &FolderOptions,
         so_far: &mut (TreeProgress, Vec<String>),
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<InputSource, ClientError> {
@@ -222,7 +222,7 @@ impl Client {
     fn local_input(
         &self,
         path: &Path,
-        options: FolderOptions,
+        options: &FolderOptions,
         (so_far, notes): &mut (TreeProgress, Vec<String>),
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<InputSource, ClientError> {

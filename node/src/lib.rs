@@ -34,6 +34,7 @@ pub mod pattern;
 pub mod placeholders;
 mod polled;
 pub mod pool;
+pub mod private_keys;
 pub mod process;
 pub mod pubsub;
 pub mod random;

@@ -86,13 +86,13 @@ impl Files {
         py: Python<'_>,
         path: PathBuf,
         with_times: bool,
-        skips_clusters: bool,
+        is_workdir: bool,
     ) -> PyResult<(PointerTuple, Stamp)> {
         let mut options = FolderOptions::default();
-        options.skips_clusters = skips_clusters;
+        options.is_workdir = is_workdir;
         options.keeps_times = with_times;
         self.store(py, move |client| {
-            Ok(client.put_tree_with(&path, options, &mut |_| {})?.0.pointer)
+            Ok(client.put_tree_with(&path, &options, &mut |_| {})?.0.pointer)
         })
     }
 

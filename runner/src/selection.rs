@@ -4,11 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata};
-use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
+use node::private_keys::{has_private_key, is_key_folder};
 use terminal::failure::{Context, Failure};
 
 use crate::named::{Named, Source};
@@ -19,10 +19,6 @@ use crate::sqlite;
 /// The most that is sent without `--allow-large`.
 const MOST_BYTES: u64 = 1 << 30;
 const MOST_ENTRIES: usize = 100_000;
-
-const KEY_FOLDERS: [&str; 4] = [".ssh", ".gnupg", ".aws", ".kube"];
-/// A larger file is not searched for a private key.
-const KEY_BYTES: u64 = 16 << 10;
 
 const UNREADABLE: &str = "not readable";
 
@@ -54,6 +50,14 @@ pub(crate) struct Selection {
     passed_links: BTreeSet<PathBuf>,
 }
 
+/// What becomes of the hidden entries on a path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Hidden {
+    Sent,
+    /// Only a venv is sent.
+    Kept,
+}
+
 /// Returns true for the file into which this process prints.
 pub(crate) fn is_own_stream(found: &Metadata) -> bool {
     [rustix::stdio::stdout(), rustix::stdio::stderr()]
@@ -78,14 +82,14 @@ impl Selection {
             kept: BTreeSet::new(),
             passed_links: BTreeSet::new(),
         };
-        if selection.follow(Path::new("/"), folder, LINKS)?.is_none() {
+        if selection.follow(Path::new("/"), folder, LINKS, Hidden::Sent)?.is_none() {
             return Err(Failure::usage(format!(
                 "{} lies among keys, which are never sent",
                 folder.display()
             )));
         }
         if let Some(typed) = typed_path_of(folder) {
-            selection.follow(Path::new("/"), &typed, LINKS)?;
+            selection.follow(Path::new("/"), &typed, LINKS, Hidden::Sent)?;
         }
         selection.walk(folder)?;
         Ok(selection)
@@ -122,14 +126,18 @@ impl Selection {
             .filter(is_matched)
             .map(|path| Named { path: path.into(), source: Source::Value });
         let all = Vec::from_iter(matches.chain(self.included.clone()));
-        all.iter().try_for_each(|named| self.add(named))
+        all.iter().try_for_each(|named| self.add_path(named, Hidden::Sent))
     }
 
-    /// Adds a path as it is now.
+    /// Adds a path of a task as it is now. A word such as `.env` may be a pattern, or a file to leave out.
     pub(crate) fn add(&mut self, named: &Named) -> Result<(), Failure> {
+        self.add_path(named, if named.source == Source::Word { Hidden::Kept } else { Hidden::Sent })
+    }
+
+    fn add_path(&mut self, named: &Named, hidden: Hidden) -> Result<(), Failure> {
         let folder = self.folder.clone();
         let is_word = named.source == Source::Word;
-        let real = self.follow(&folder, &named.path, LINKS)?;
+        let real = self.follow(&folder, &named.path, LINKS, hidden)?;
         // A venv works only as a whole. Its Python is most often a link to that of the worker.
         let program = folder.join(&named.path);
         let venv =
@@ -144,7 +152,7 @@ impl Selection {
             let matches = if is_word { matches_of(&folder, &named.path) } else { Vec::new() };
             return matches
                 .into_iter()
-                .try_for_each(|path| self.add(&Named { path, source: Source::Word }));
+                .try_for_each(|path| self.add_path(&Named { path, source: Source::Word }, hidden));
         };
         if is_word && folder.starts_with(&real) {
             let lacks_rest = !self.walked.contains(&real) && !self.is_included(&real);
@@ -245,6 +253,7 @@ impl Selection {
         start: &Path,
         path: &Path,
         links_left: usize,
+        hidden: Hidden,
     ) -> Result<Option<PathBuf>, Failure> {
         let mut real = start.to_owned();
         let mut last_link = None;
@@ -256,7 +265,11 @@ impl Selection {
                 Component::RootDir | Component::Prefix(_) => real.push(part),
                 Component::Normal(name) => {
                     let inner = real.join(name);
-                    if !self.insert(&inner)? {
+                    let is_kept = hidden == Hidden::Kept
+                        && is_hidden(name)
+                        && !self.entries.contains_key(&inner)
+                        && !is_venv(&inner);
+                    if is_kept || !self.insert(&inner)? {
                         return Ok(None);
                     }
                     let target = match fs::read_link(&inner) {
@@ -264,7 +277,7 @@ impl Selection {
                         Ok(target) if links_left == 0 || is_of_worker(&target) => None,
                         Ok(target) => {
                             last_link = Some(inner);
-                            self.follow(&real, &target, links_left - 1)?
+                            self.follow(&real, &target, links_left - 1, hidden)?
                         }
                     };
                     let Some(target) = target else { return Ok(None) };
@@ -414,20 +427,14 @@ fn is_special(found: &Metadata) -> bool {
 }
 
 fn reason_to_keep(path: &Path, found: &Metadata) -> Option<&'static str> {
-    if KEY_FOLDERS.iter().any(|name| path.ends_with(name)) || node::keys::holds_keys(path) {
+    if is_key_folder(path) || node::keys::holds_keys(path) {
         return Some("keys");
     }
     if !found.is_file() {
         return None;
     }
-    let Ok(mut file) = File::open(path) else { return Some(UNREADABLE) };
-    let mut text = String::new();
-    let is_key = found.len() <= KEY_BYTES
-        && file.read_to_string(&mut text).is_ok()
-        && text.lines().any(|line| {
-            // A cloud's service account has its key in JSON.
-            (line.starts_with("-----BEGIN ") || line.contains("\"private_key\":"))
-                && line.contains(" PRIVATE KEY")
-        });
-    is_key.then_some("keys")
+    match File::open(path).and_then(has_private_key) {
+        Ok(has_key) => has_key.then_some("keys"),
+        Err(_) => Some(UNREADABLE),
+    }
 }

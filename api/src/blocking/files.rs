@@ -54,7 +54,7 @@ impl Cluster {
             let mut options = FolderOptions::default();
             options.keeps_times = upload.keeps_times;
             options.links = if upload.keeps_links { Links::Keep } else { Links::FollowOutside };
-            client.put_tree_with(path, options, &mut |it| progress(Transferred::of_folder(it)))?
+            client.put_tree_with(path, &options, &mut |it| progress(Transferred::of_folder(it)))?
         } else {
             (client.put_file_with(path, &mut |it| progress(Transferred::of_file(it)))?, Vec::new())
         };

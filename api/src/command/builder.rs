@@ -85,6 +85,7 @@ pub struct Command {
     pub(crate) name: Option<String>,
     pub(crate) identity: Identity,
     pub(crate) keeps_links: bool,
+    pub(crate) included: Vec<PathBuf>,
     pub(crate) first_line_index: u64,
     /// The places to which the command line fetches the outputs.
     pub(crate) layouts: Vec<Layout>,
@@ -453,9 +454,16 @@ impl Command {
         self
     }
 
-    /// Starts each task in its own copy of a local folder. A relative program is taken from there.
+    /// Starts each task in its own copy of a local folder. A relative program is taken from there. The copy
+    /// lacks private keys, and the hidden entries at the folder's top.
     pub fn workdir(&mut self, folder: impl Into<PathBuf>) -> &mut Command {
         self.start = Start::CopyOf(folder.into());
+        self
+    }
+
+    /// Sends a hidden entry or a key of that folder, by its path in there.
+    pub fn include(&mut self, path: impl Into<PathBuf>) -> &mut Command {
+        self.included.push(path.into());
         self
     }
 

@@ -44,6 +44,7 @@ impl Submit {
             self.param.len(),
             self.environment.len(),
             self.inputs.len(),
+            self.include.len(),
             self.after.len(),
             self.after_any.len(),
             self.after_each.len(),

@@ -139,6 +139,7 @@ impl Command {
             }
         }
         self.keeps_links |= flags.keep_links;
+        self.included.extend_from_slice(&flags.include);
         Ok(())
     }
 

@@ -97,6 +97,9 @@ pub struct Submit {
     /// Start each task in its own copy of this folder; the command is what you would type there
     #[arg(long, value_name = "DIR", value_parser = local_path(), help_heading = FILES)]
     pub(super) workdir: Option<PathBuf>,
+    /// Also send this hidden entry or key, by its path in the folder of --workdir [repeatable]
+    #[arg(long, value_name = "PATH", help_heading = FILES)]
+    pub(super) include: Vec<PathBuf>,
     /// Start tasks in the current folder itself, on workers that share it. With --each-file, {path} is
     /// the file there, and {file} an uploaded copy
     #[arg(long, conflicts_with = "workdir", help_heading = FILES)]

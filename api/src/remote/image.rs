@@ -81,7 +81,7 @@ impl Transfers<'_> {
         let mut options = FolderOptions::default();
         (options.keeps_times, options.links) = (true, Links::Keep);
         let mut report = |it: client::TreeProgress| self.watcher.advance("store", &|| it.bytes, 0);
-        Ok(self.client.put_tree_with(folder, options, &mut report)?.0.pointer)
+        Ok(self.client.put_tree_with(folder, &options, &mut report)?.0.pointer)
     }
 
     fn stack(

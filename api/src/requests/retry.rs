@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use client::{DraftProgram, Repair};
 use uuid::Uuid;
@@ -154,6 +154,12 @@ impl Retry {
     /// Starts the tasks in a copy of this folder as it is now.
     pub fn workdir(&mut self, folder: impl AsRef<Path>) -> &mut Retry {
         self.repair.workdir = Some(folder.as_ref().to_owned());
+        self
+    }
+
+    /// Sends a hidden entry or a key of that folder, by its path in there.
+    pub fn include(&mut self, path: impl Into<PathBuf>) -> &mut Retry {
+        self.repair.included.push(path.into());
         self
     }
 

@@ -125,6 +125,11 @@ impl ResolvedCommand {
         let mut extras = Extras::default();
         extras.is_table = command.has_table();
         extras.keeps_links = command.keeps_links;
+        if !command.included.is_empty() && !matches!(command.start, Start::CopyOf(_)) {
+            return Err(Error::invalid("--include needs --workdir")
+                .with_hint("give tasks a single file with --input"));
+        }
+        extras.included.clone_from(&command.included);
         extras.first_line_index = command.first_line_index;
         extras.has_exact_rows = command.has_exact_rows;
         extras.labels.program.clone_from(&command.script_name);

@@ -33,6 +33,9 @@ pub(super) fn run(flags: &flags::Retry) -> Result<(), Failure> {
     flags.cause.map(|it| retry.cause(it));
     flags.exit_code.map(|it| retry.exit_code(it));
     flags.workdir.as_ref().map(|folder| retry.workdir(folder));
+    for path in &flags.include {
+        retry.include(path);
+    }
     variables(&flags.environment)?.into_iter().for_each(|(name, value)| _ = retry.env(name, value));
     retry.words(flags.script.as_deref().map(script).transpose()?, command);
     let such = if flags.cause.is_some() || flags.exit_code.is_some() { "such " } else { "" };

@@ -140,6 +140,9 @@ pub(crate) struct Retry {
     /// Start each task in a copy of this folder as it is now
     #[arg(long, value_name = "DIR", value_parser = local_path(), help_heading = REPAIR)]
     pub(crate) workdir: Option<PathBuf>,
+    /// Also send this hidden entry or key, by its path in that folder [repeatable]
+    #[arg(long, value_name = "PATH", requires = "workdir", help_heading = REPAIR)]
+    pub(crate) include: Vec<PathBuf>,
     /// Run this script (- for standard input); all its arguments follow --
     #[arg(long, value_name = "FILE", value_parser = local_path(), help_heading = REPAIR)]
     pub(crate) script: Option<PathBuf>,

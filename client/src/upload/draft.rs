@@ -141,6 +141,8 @@ pub struct Extras {
     pub templates: Vec<Vec<u8>>,
     /// A path inside the folder of `--workdir` that its copy leaves out.
     pub left_out: Option<Vec<u8>>,
+    /// The hidden entries and keys in that folder that its copy takes.
+    pub included: Vec<PathBuf>,
 }
 
 impl Extras {
@@ -151,16 +153,16 @@ impl Extras {
             true => Links::FollowOutside,
             false => Links::FollowAll,
         };
-        let is_workdir = input.name == WORKDIR_INPUT;
-        // With one time for all files, make would keep an outdated target. Other folders stay equal after a `touch`.
-        let has_makefile = |folder: &Path| MAKEFILES.iter().any(|name| folder.join(name).is_file());
-        FolderOptions {
-            links,
-            skips_clusters: is_workdir,
-            keeps_times: is_workdir
-                && matches!(&input.from, InputFrom::Local(folder) if has_makefile(folder)),
-            ..FolderOptions::default()
+        let mut options = FolderOptions { links, ..FolderOptions::default() };
+        if input.name == WORKDIR_INPUT {
+            options.set_workdir(&self.included);
+            // With one time for all files, make would keep an outdated target. Other folders stay equal after a `touch`.
+            let has_makefile =
+                |folder: &Path| MAKEFILES.iter().any(|name| folder.join(name).is_file());
+            options.keeps_times =
+                matches!(&input.from, InputFrom::Local(folder) if has_makefile(folder));
         }
+        options
     }
 }
 

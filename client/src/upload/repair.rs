@@ -29,6 +29,8 @@ pub struct Repair {
     pub variables: Vec<(String, Vec<u8>)>,
     /// A local folder, in a copy of which tasks start.
     pub workdir: Option<PathBuf>,
+    /// The hidden entries and keys in that folder that its copy takes.
+    pub included: Vec<PathBuf>,
 }
 
 impl Client {
@@ -61,7 +63,7 @@ impl Client {
         }
         let before = draft.clone();
         if let Some(folder) = &repair.workdir {
-            notes.extend(self.replace_folder::<E>(draft, folder)?);
+            notes.extend(self.replace_folder::<E>(draft, folder, &repair.included)?);
         }
         if let Some((program, arguments)) = repair.command.clone() {
             let program = self.place_program::<E>(draft, program, repair, &mut notes)?;
@@ -100,7 +102,12 @@ impl Client {
         Ok(notes)
     }
 
-    fn replace_folder<E>(&self, draft: &mut RetryDraft, folder: &Path) -> Result<Vec<String>, E>
+    fn replace_folder<E>(
+        &self,
+        draft: &mut RetryDraft,
+        folder: &Path,
+        included: &[PathBuf],
+    ) -> Result<Vec<String>, E>
     where
         E: From<ClientError> + From<DraftError>,
     {
@@ -117,8 +124,9 @@ impl Client {
         }
         let from = InputFrom::Local(folder.to_owned());
         let input = DraftInput { name: WORKDIR_INPUT.into(), from, entry: String::new() };
+        let extras = Extras { included: included.to_vec(), ..Extras::default() };
         let (stored, mut notes) =
-            self.put_tree_with(folder, Extras::default().folder_options(&input), &mut |_| {})?;
+            self.put_tree_with(folder, &extras.folder_options(&input), &mut |_| {})?;
         set_folder(draft, stored.pointer);
         draft.labels.workdir = full_path(folder);
         notes.extend(old_outputs::note(&draft.description.outputs, &draft.options, Some(folder)));

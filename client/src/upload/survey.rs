@@ -38,7 +38,7 @@ pub struct Survey {
 impl Extent {
     /// Measures a local file or folder.
     pub fn of_path(path: &Path) -> Result<Extent, ClientError> {
-        extent(path, FolderOptions::default(), &mut Vec::new())
+        extent(path, &FolderOptions::default(), &mut Vec::new())
     }
 }
 
@@ -94,7 +94,7 @@ impl CheckedDraft {
         };
         let input = |input: &DraftInput| match &input.from {
             InputFrom::Local(path) => {
-                extent(path, self.extras.folder_options(input), &mut notes).map(Some)
+                extent(path, &self.extras.folder_options(input), &mut notes).map(Some)
             }
             InputFrom::Name { .. } | InputFrom::File { .. } => Ok(None),
         };
@@ -126,7 +126,7 @@ impl Client {
 /// Measures a file or folder that the user named, following a link to it.
 fn extent(
     path: &Path,
-    options: FolderOptions,
+    options: &FolderOptions,
     notes: &mut Vec<String>,
 ) -> Result<Extent, ClientError> {
     let metadata = std::fs::metadata(path);

@@ -38,10 +38,10 @@ impl Client {
         let options = FolderOptions {
             keeps_times: times == Times::Keep,
             links: Links::Keep,
-            skips_clusters: false,
             is_strict: true,
+            ..FolderOptions::default()
         };
-        Ok(self.put_tree_with(path, options, progress)?.0)
+        Ok(self.put_tree_with(path, &options, progress)?.0)
     }
 
     /// Stores local files, and returns their nodes for a tree. Also names those that have changed meanwhile.
@@ -72,12 +72,12 @@ impl Client {
     pub fn put_tree_with(
         &self,
         path: &Path,
-        options: FolderOptions,
+        options: &FolderOptions,
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<(Stored, Vec<String>), ClientError> {
         let mut storing = TreeUpload::new(self, progress);
-        // Only a working folder skips clusters. It often holds the log of a running program.
-        storing.accepts_changes = options.skips_clusters;
+        // A working folder often holds the log of a running program.
+        storing.accepts_changes = options.is_workdir;
         let (root, mut notes) = walk(path, options, &mut storing)?;
         let stored = storing.finish(path, &root)?;
         if !storing.changed.is_empty() {

@@ -45,7 +45,7 @@ impl Client {
                 Some(RowFile::Local(path)) => Some(match known.entry(path) {
                     btree_map::Entry::Occupied(known) => Entry::clone(known.get()),
                     btree_map::Entry::Vacant(new) => {
-                        let entry = local_entry(new.key(), options, &mut storing, &mut notes)?;
+                        let entry = local_entry(new.key(), &options, &mut storing, &mut notes)?;
                         new.insert(entry).clone()
                     }
                 }),
@@ -72,7 +72,7 @@ impl Client {
         let mut stored = Vec::new();
         for file in files {
             let Entry { name, mode, node, .. } = match file {
-                RowFile::Local(path) => local_entry(&path, options, &mut storing, &mut notes)?,
+                RowFile::Local(path) => local_entry(&path, &options, &mut storing, &mut notes)?,
                 RowFile::Stored(entry) => entry,
             };
             let Pointer { is_tree, file, length } = match node {
@@ -94,7 +94,7 @@ impl Client {
 
 fn local_entry(
     path: &Path,
-    options: FolderOptions,
+    options: &FolderOptions,
     storing: &mut TreeUpload<'_>,
     notes: &mut Vec<String>,
 ) -> Result<Entry, ClientError> {

@@ -10,6 +10,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
 use node::keys::{holds_keys, holds_keys_with, open_regular};
+use node::private_keys::{has_private_key, is_key_folder};
 use proto::ids::FileId;
 use proto::tree::{Entry, Folder, ModificationTime, Node};
 
@@ -34,17 +35,29 @@ pub enum Links {
 }
 
 /// How a folder is stored.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FolderOptions {
     /// True to keep the modification times.
     pub keeps_times: bool,
     /// The treatment of links.
     pub links: Links,
-    /// True to skip folders named `.remuda` without a note. A cluster's folder is always skipped.
-    pub skips_clusters: bool,
+    /// True for a working folder, of which the user has not named each file. It leaves out private keys
+    /// and the hidden entries at its top.
+    pub is_workdir: bool,
+    /// The paths inside a working folder that it takes all the same.
+    pub included: Vec<PathBuf>,
     /// True to fail at a socket, pipe or device.
     pub is_strict: bool,
+}
+
+impl FolderOptions {
+    /// Makes it a working folder, which takes these paths although they are hidden or keys.
+    pub fn set_workdir(&mut self, included: &[PathBuf]) {
+        self.is_workdir = true;
+        let without_dot = |path: &PathBuf| path.strip_prefix(".").unwrap_or(path).to_owned();
+        self.included = included.iter().map(without_dot).collect();
+    }
 }
 
 /// A receiver of the files and folders of a walk.
@@ -58,7 +71,7 @@ pub(crate) trait Visitor {
 /// Walks a folder. Returns its listing, and notes for the user.
 pub(crate) fn walk(
     path: &Path,
-    options: FolderOptions,
+    options: &FolderOptions,
     visitor: &mut dyn Visitor,
 ) -> Result<(Folder, Vec<String>), ClientError> {
     let real = path.canonicalize().map_err(|it| ClientError::file("list", path, it))?;
@@ -67,9 +80,20 @@ pub(crate) fn walk(
             "it is the folder of a cluster, node or backup, and every member could read its keys";
         return Err(ClientError::file("store", path, std::io::Error::other(why)));
     }
+    if let Some(missing) = options.included.iter().find(|inside| !is_entry_of(&real, inside)) {
+        let why = "--include needs a path inside the folder of --workdir, relative to that";
+        return Err(ClientError::file("include", missing, std::io::Error::other(why)));
+    }
     let roots = vec![Root { real: real.clone(), inside: PathBuf::new(), link: None }];
-    let mut walk =
-        Walk { options, visitor, roots, odd: Vec::new(), odd_count: 0, followed: (0, 0) };
+    let mut walk = Walk {
+        options,
+        visitor,
+        kept: Vec::new(),
+        roots,
+        odd: Vec::new(),
+        odd_count: 0,
+        followed: (0, 0),
+    };
     let folder =
         walk.folder(&EntryPaths { path: path.to_owned(), real, inside: PathBuf::new() }, 1)?;
     let mut notes = walk.odd;
@@ -80,6 +104,11 @@ pub(crate) fn walk(
             path.display()
         ));
     }
+    if !walk.kept.is_empty() {
+        walk.kept.sort();
+        let paths = node::text::first_few(walk.kept);
+        notes.push(format!("hidden entries and keys stay here; --include sends one: {paths}"));
+    }
     let (count, bytes) = walk.followed;
     if count > 0 {
         let links = if count == 1 { "1 link".to_owned() } else { format!("{count} links") };
@@ -89,6 +118,11 @@ pub(crate) fn walk(
         ));
     }
     Ok((folder, notes))
+}
+
+fn is_entry_of(folder: &Path, inside: &Path) -> bool {
+    inside.components().all(|part| matches!(part, Component::Normal(_)))
+        && folder.join(inside).symlink_metadata().is_ok()
 }
 
 /// The paths of an entry: as the user wrote it, with links resolved, and inside the tree.
@@ -107,8 +141,10 @@ struct Root {
 }
 
 struct Walk<'a> {
-    options: FolderOptions,
+    options: &'a FolderOptions,
     visitor: &'a mut dyn Visitor,
+    /// The hidden entries and keys that a working folder has left out.
+    kept: Vec<String>,
     roots: Vec<Root>,
     odd: Vec<String>,
     odd_count: usize,
@@ -123,7 +159,7 @@ impl Walk<'_> {
         for found in fs::read_dir(&at.path).map_err(failed)? {
             let found = found.map_err(failed)?;
             let name = found.file_name();
-            if self.options.skips_clusters && name == LOCAL_FOLDER {
+            if self.options.is_workdir && name == LOCAL_FOLDER {
                 continue;
             }
             let inner = EntryPaths {
@@ -131,6 +167,10 @@ impl Walk<'_> {
                 real: at.real.join(&name),
                 inside: at.inside.join(&name),
             };
+            if self.stays_here(&inner) {
+                self.kept.push(format!("{:?}", inner.inside));
+                continue;
+            }
             let mut metadata =
                 found.metadata().map_err(|it| ClientError::file("inspect", &inner.path, it))?;
             let node = match metadata.is_symlink() {
@@ -146,6 +186,21 @@ impl Walk<'_> {
             entries.extend(node.map(|node| Entry { name: name.into_vec(), mode, modified, node }));
         }
         Folder::new(entries).map_err(|it| ClientError::from(it).at(&at.path))
+    }
+
+    /// Returns true for an entry that a working folder takes only if it is included.
+    fn stays_here(&self, at: &EntryPaths) -> bool {
+        let included = &self.options.included;
+        if !self.options.is_workdir || included.iter().any(|path| path.starts_with(&at.inside)) {
+            return false;
+        }
+        let is_hidden = at.inside.as_os_str().as_bytes().starts_with(b".");
+        if is_hidden && !included.iter().any(|path| at.inside.starts_with(path)) {
+            return true;
+        }
+        // The upload reports a file that cannot be read.
+        let has_key = |file| has_private_key(file).unwrap_or(false);
+        is_key_folder(&at.inside) || open_regular(&at.path).is_some_and(has_key)
     }
 
     fn node(

@@ -60,7 +60,7 @@ impl Life {
             }
         };
         let (stored, _) =
-            client.put_tree_with(&folder, FolderOptions::default(), &mut sweep).expect("an upload");
+            client.put_tree_with(&folder, &FolderOptions::default(), &mut sweep).expect("an upload");
         client
             .set_name(&name, stored.pointer, stored.report.stamp)
             .expect("its stamp is new enough");

@@ -164,10 +164,10 @@ fn a_file_that_changes_during_its_upload_is_refused() {
 
     // The progress of the first file comes while the second is in flight.
     let mut options = FolderOptions::default();
-    let refused = client.put_tree_with(&folder, options, &mut |_| grow());
+    let refused = client.put_tree_with(&folder, &options, &mut |_| grow());
     assert!(node::log::chain(&refused.unwrap_err()).contains("it changed during the upload"));
-    options.skips_clusters = true;
-    let (_, notes) = client.put_tree_with(&folder, options, &mut |_| grow()).unwrap();
+    options.is_workdir = true;
+    let (_, notes) = client.put_tree_with(&folder, &options, &mut |_| grow()).unwrap();
     assert!(notes.concat().contains("changed during the upload"), "{notes:?}");
 
     let mut frozen = Some(Frozen::freeze(cluster.tier("storage")[0].pid.unwrap()));
