@@ -78,6 +78,7 @@ pub use crate::connection::reply::Reply;
 pub use crate::coordination::lock::Lock;
 pub use crate::error::ClientError;
 pub use crate::files::local::{FileProgress, Stored, too_few_nodes};
+pub use crate::files::modes::requested_mode;
 pub use crate::files::named_files::program_in_place;
 pub use crate::files::names::Named;
 pub use crate::files::partial::{abandon_downloads, remove_leftovers};

@@ -329,7 +329,7 @@ impl Download {
         }
         let mut is_appended =
             !keeps_content && client::output_length(output) > 0 && self.appends.may_reach(path);
-        let mut mode = Permissions::from_mode(u32::from(output.mode) & 0o777);
+        let mut mode = Permissions::from_mode(self.mode_here(output.mode & 0o777, parent));
         // A download can take long, so this look comes after it.
         let found = path.symlink_metadata().ok();
         if let Some(found) = &found {
@@ -370,6 +370,17 @@ impl Download {
         self.written
             .insert(path.to_owned(), Written { content: new, origin, is_appended, new_mode });
         Ok(arrival)
+    }
+
+    /// Returns the mode that a task's new entry would have got in a folder here, which may have a default
+    /// access list. A mode that the task has chosen stays.
+    fn mode_here(&self, mode: u16, folder: &Path) -> u32 {
+        let requested = client::requested_mode(mode, self.umask as u16);
+        let is_chosen = mode != requested & !self.umask as u16 || requested & 0o666 != 0o666;
+        match node::acl::default_bits(&Path::new(".").join(folder)) {
+            Some(allowed) if !is_chosen => (requested & allowed).into(),
+            _ => mode.into(),
+        }
     }
 
     /// Judges a new file outside the current folder. Nothing is written there, but it may be here already:

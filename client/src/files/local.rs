@@ -91,7 +91,7 @@ impl Client {
         path: &Path,
         progress: &mut dyn FnMut(FileProgress),
     ) -> Result<u64, ClientError> {
-        let partial = Partial::file(path, mode.into())?;
+        let partial = Partial::file(path, self.modes.requested(mode).into())?;
         let length = self.write_pieces(file, &partial.file, path, progress)?;
         partial.finish(path)?;
         Ok(length)

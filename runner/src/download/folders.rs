@@ -117,17 +117,16 @@ impl Download {
             set_time(&path, time)?;
             // The task has not seen these bits, so it can only have added to them.
             let special_bits = path.metadata()?.permissions().mode() & !0o777;
-            fs::set_permissions(
-                path,
-                Permissions::from_mode(special_bits | u32::from(mode) & 0o3777),
-            )?;
+            let mode = self.mode_here(mode & 0o3777, path.parent().unwrap_or(&path));
+            fs::set_permissions(path, Permissions::from_mode(special_bits | mode))?;
         }
         Ok(())
     }
 
     /// An interrupted run leaves its folders with the mode of a new one. A user's own mode must stay.
     fn may_have_made(&self, path: &Path) -> bool {
-        let is_as_new = |found: fs::Metadata| found.is_dir() && self.is_mode_of_new(found.mode());
+        let of_new = self.mode_here(0o777 & !self.umask as u16, path.parent().unwrap_or(path));
+        let is_as_new = |found: fs::Metadata| found.is_dir() && found.mode() & 0o777 == of_new;
         self.made.contains(path) || path.symlink_metadata().is_ok_and(is_as_new)
     }
 

@@ -2,6 +2,7 @@
 
 mod attributes;
 mod cluster;
+mod leaks;
 mod local;
 mod odd_names;
 mod project;

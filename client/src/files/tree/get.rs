@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use proto::ids::FileId;
 use proto::tree::{Entry, Folder, ModificationTime, Node};
+use rustix::fs::Mode;
 
 use super::{SMALL_BYTES, TreeProgress, Window, deeper};
 use crate::connection::blocking::Client;
@@ -92,7 +93,18 @@ impl FinalAttributes {
     }
 
     fn apply(&self, modes: Modes) -> Result<(), ClientError> {
-        let mode = Permissions::from_mode(u32::from(modes.of(self.mode)));
+        self.apply_with(modes, 0)
+    }
+
+    /// A folder in a group's folder has inherited its setgid bit, and keeps it.
+    fn apply_to_folder(&self, modes: Modes) -> Result<(), ClientError> {
+        let made =
+            self.path.metadata().map_err(|it| ClientError::file("inspect", &self.path, it))?;
+        self.apply_with(modes, made.permissions().mode() & Mode::SGID.bits())
+    }
+
+    fn apply_with(&self, modes: Modes, kept_bits: u32) -> Result<(), ClientError> {
+        let mode = Permissions::from_mode(u32::from(modes.at(&self.path, self.mode)) | kept_bits);
         std::fs::set_permissions(&self.path, mode)
             .map_err(|it| ClientError::file("set the mode of", &self.path, it))?;
         set_time(&self.path, self.modified)
@@ -127,7 +139,7 @@ impl<'a> TreeDownload<'a> {
     /// Waits for all files, sets the modes of the folders, and returns the totals.
     pub(crate) fn finish(mut self) -> Result<TreeProgress, ClientError> {
         self.wait(true)?;
-        self.folders.iter().rev().try_for_each(|it| it.apply(self.modes))?;
+        self.folders.iter().rev().try_for_each(|it| it.apply_to_folder(self.modes))?;
         Ok(self.so_far)
     }
 

@@ -94,7 +94,7 @@ impl Client {
                 self.get_file_as(*file, mode, to, progress).map(drop)
             }
             OutputContent::Packed(bytes) => {
-                let partial = Partial::file(to, mode.into())?;
+                let partial = Partial::file(to, self.modes.requested(mode).into())?;
                 (&partial.file)
                     .write_all(bytes)
                     .map_err(|it| ClientError::file("write", to, it))?;

@@ -1,0 +1,63 @@
+//! Tests that no hidden file or key leaves this machine unasked, and that results get this machine's rights.
+
+use crate::support::cluster::Cluster;
+
+/// `stored` prints the marks that the cluster's storage has.
+const FUNCTIONS: &str = r#"stored() { grep -rhoa -D skip 'MARK[a-z]*' $TOP/.remuda/storage-1 | sort -u | xargs; }
+key() { printf -- '-----BEGIN %s KEY-----\nMARK%s0%060d\n' PRIVATE $1 0; }
+"#;
+
+#[track_caller]
+fn prints(script: &str, wanted: &str) {
+    let script = format!("export REMUDA_CLUSTER=$TOP/.remuda; {FUNCTIONS}{script}");
+    super::project::prints(&Cluster::small(), "", &script, wanted);
+}
+
+#[test]
+fn a_word_of_a_command_sends_no_hidden_file() {
+    prints(
+        r#"mkdir site; echo MARKtop >.env; echo MARKsite >site/.env; echo MARKitem >.item; echo .env >site/a
+        run grep -lF .env {} ::: site/a; run 'echo site/.env .e* >/dev/null; ls {}' ::: site; stored
+        run 'cat .env {}' ::: site/a || echo $?
+        run cat ::: .item; run --include .env 'cat .env; : {}' ::: 1"#,
+        "site/a\na\n\n1\nMARKitem\nMARKtop\n",
+    );
+}
+
+#[test]
+fn a_private_key_stays_here_wherever_a_text_has_it() {
+    prints(
+        r#"{ echo 'key: |'; key yaml | sed 's/^/  /'; } >values.yaml; { seq 100000; key late; } >chain.pem
+        echo MARKplain >a; run 'ls; : {}' ::: 1; stored"#,
+        "a\nMARKplain\n",
+    );
+}
+
+#[test]
+fn a_working_folder_leaves_out_keys_and_its_hidden_entries_unless_they_are_included() {
+    prints(
+        r#"mkdir -p .config in/.ssh; echo MARKenv >.env; echo MARKa >.config/a; echo MARKb >.config/b
+        echo MARKinner >in/.inner; echo MARKssh >in/.ssh/id; key pem >in/pem
+        list() { remuda "$@" --wait --workdir . -- sh -c 'find . -type f | sort | xargs; false' >/dev/null 2>$TOP/said || remuda logs last --stdout; }
+        list submit; stored; grep -o '"[^"]*"' $TOP/said | head -3 | xargs
+        list submit --include ./.config/a --include in/pem
+        list retry --failed last --include .env
+        remuda submit --workdir . --include .none -- true || echo refused; remuda submit --include .env -- true || echo $?"#,
+        "./in/.inner\nMARKinner\n.config .env in/.ssh\n./.config/a ./in/.inner ./in/pem\n./.env ./in/.inner\nrefused\n2\n",
+    );
+}
+
+#[test]
+fn fetched_files_follow_a_default_access_list() {
+    // The list gives the owner and the group all rights, and others none.
+    prints(
+        r#"umask 022; chmod g+s .; python3 -c 'import os, struct
+entries = [struct.pack("<HHi", tag, rights, -1) for tag, rights in [(1, 7), (4, 7), (32, 0)]]
+os.setxattr(".", "system.posix_acl_default", struct.pack("<I", 2) + b"".join(entries))'
+        make='mkdir d; echo >d/plain; echo >d/own; chmod 600 d/own'
+        run "$make; : {}" ::: 1; stat -c %a d d/own d/plain | xargs
+        submit --output d -- sh -c "$make"; remuda get job:last/0/d got; stat -c %a got got/own got/plain | xargs
+        remuda get job:last/0/d/plain one; stat -c %a one"#,
+        "2770 600 660\n2770 600 660\n660\n",
+    );
+}
