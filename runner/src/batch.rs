@@ -4,16 +4,19 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use client::TaskList;
+use proto::description::NUMBERING_VARIABLE;
 use proto::mirror::{PARTIAL_FOLDERS_COLUMN, column_of};
 use remuda::Command;
 
-use crate::tasks::{INDEX_VARIABLE, Task};
+use crate::numbers::{ARRAY_VARIABLE, INDEX_VARIABLE, SEQ_VARIABLE};
+use crate::tasks::Task;
 use crate::template::{for_bash, line_of};
 
 /// The first column, by which people know a task.
 const ITEM: &str = "item";
 
-pub(crate) fn command_of(tasks: &mut [Task]) -> remuda::Result<Command> {
+/// With `is_slurm_array`, tasks also have their index where a script for Slurm reads it.
+pub(crate) fn command_of(tasks: &mut [Task], is_slurm_array: bool) -> remuda::Result<Command> {
     // A job has one program.
     if tasks.iter().any(|task| task.is_text) {
         for task in tasks.iter_mut().filter(|task| !task.is_text) {
@@ -25,15 +28,26 @@ pub(crate) fn command_of(tasks: &mut [Task]) -> remuda::Result<Command> {
     for task in tasks.iter_mut().filter(|task| task.is_text) {
         task.words.insert(1, b"--norc".to_vec());
     }
-    if tasks.windows(2).all(|pair| pair[0].index.checked_add(1) == Some(pair[1].index)) {
+    // The further numbers of a task, each minus `base`.
+    let numbers = |task: &Task, base: u64| {
+        let of_array = is_slurm_array.then_some((ARRAY_VARIABLE, task.index));
+        let numbers = [(SEQ_VARIABLE, task.number)].into_iter().chain(of_array);
+        numbers.map(move |(name, it)| format!("{name}={}", i128::from(it) - i128::from(base)))
+    };
+    let follows = |pair: &[Task]| {
+        pair[0].index.checked_add(1) == Some(pair[1].index) && pair[0].number + 1 == pair[1].number
+    };
+    if tasks.windows(2).all(follows) {
         let mut command = with_table(tasks)?;
-        command.first_line_index(tasks[0].index);
+        let offsets = Vec::from_iter(numbers(&tasks[0], tasks[0].index));
+        command.first_line_index(tasks[0].index).env(NUMBERING_VARIABLE, offsets.join(" "));
         return Ok(command);
     }
-    // A job counts without gaps. After `--resume`, each task needs a further program to set its number.
+    // A job counts without gaps. After `--resume`, each task needs a further program to set its numbers.
     let with_variable = |task: &Task| {
         let mut words =
             vec![b"env".to_vec(), format!("{INDEX_VARIABLE}={}", task.index).into_bytes()];
+        words.extend(numbers(task, 0).map(String::into_bytes));
         // `env` would take such a program for a variable.
         if task.words[0].contains(&b'=') {
             words.extend([b"nice".to_vec(), b"-n0".to_vec()]);
@@ -42,7 +56,10 @@ pub(crate) fn command_of(tasks: &mut [Task]) -> remuda::Result<Command> {
         let partial_folders = task.partial_folders.clone();
         Task { label: task.label.clone(), words, partial_folders, ..Task::default() }
     };
-    with_table(&Vec::from_iter(tasks.iter().map(with_variable)))
+    let mut command = with_table(&Vec::from_iter(tasks.iter().map(with_variable)))?;
+    // Only the worker knows the slot.
+    command.env(NUMBERING_VARIABLE, "");
+    Ok(command)
 }
 
 fn with_table(tasks: &[Task]) -> remuda::Result<Command> {

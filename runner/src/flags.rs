@@ -13,8 +13,9 @@ const ITEMS: &str = "Items";
 const CLUSTER: &str = "On a cluster";
 
 /// A flow says these things in its file.
-const NOT_WITH_FILE: [&str; 23] = [
+const NOT_WITH_FILE: [&str; 24] = [
     "words",
+    "quote",
     "keep_order",
     "tag",
     "line_buffer",
@@ -63,6 +64,9 @@ pub struct Run {
     /// Begin each line of output with its item and a tab
     #[arg(long)]
     pub(crate) tag: bool,
+    /// Pass words that look like a shell's syntax, such as | or '$HOME', as arguments
+    #[arg(short, long)]
+    pub(crate) quote: bool,
     /// Print whole lines while tasks run
     #[arg(long, aliases = ["lb", "linebuffer", "line-buffered"])]
     pub(crate) line_buffer: bool,

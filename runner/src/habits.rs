@@ -1,8 +1,12 @@
 //! Refuses commands that are written for another tool, and would succeed here with another meaning.
 
+use std::path::PathBuf;
+
 use node::shell;
+use proto::description::SLOT_VARIABLE;
 use terminal::failure::Failure;
 
+use crate::numbers::{INDEX_VARIABLE, SEQ_VARIABLE};
 use crate::placeholder::Offer;
 
 /// The words that are syntax in a shell, and so a mistake among arguments.
@@ -113,7 +117,29 @@ fn is_comparison(word: &str) -> bool {
         .starts_with(|letter: char| letter == '=' || letter.is_ascii_digit())
 }
 
-pub(crate) fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {
+fn has_placeholder(word: &str, offer: &Offer) -> bool {
+    let mut inners = word.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
+    inners.any(|inner| offer.find(inner).is_some())
+}
+
+/// Returns true for `$NAME` or `${NAME}`, also before a slash, if tasks have that variable.
+fn is_set_variable(word: &str) -> bool {
+    let first = word.split('/').next().unwrap_or_default();
+    let Some(name) = first.strip_prefix('$') else { return false };
+    let name = name.strip_prefix('{').and_then(|it| it.strip_suffix('}')).unwrap_or(name);
+    let is_of_task = [INDEX_VARIABLE, SEQ_VARIABLE, SLOT_VARIABLE].contains(&name);
+    is_of_task || name.bytes().all(shell::is_of_name) && std::env::var_os(name).is_some()
+}
+
+/// Returns true if bash would find a command of this name.
+fn is_command(name: &str) -> bool {
+    let folders = std::env::var_os("PATH").unwrap_or_default();
+    let is_in = |folder: PathBuf| folder.join(name).is_file();
+    name == "cd" || !name.contains('/') && std::env::split_paths(&folders).any(is_in)
+}
+
+/// Fails if a word would be syntax for GNU parallel, which joins all words into a text for a shell.
+pub(crate) fn refuse_syntax(typed: &[Vec<u8>], offer: &Offer) -> Result<(), Failure> {
     let words = Vec::from_iter(typed.iter().map(|word| String::from_utf8_lossy(word).into_owned()));
     // Before the item, or behind a flag, a word such as `>chr1` is a pattern or a value.
     let follows_operands = |position: usize| {
@@ -132,12 +158,21 @@ pub(crate) fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {
         word => {
             let is_last = position + 1 == words.len();
             let begins_as_syntax =
-                ["2>/", ">/dev/", "&>/", "| "].iter().any(|start| word.starts_with(start))
+                ["2>/", ">/dev/", "&>/"].iter().any(|start| word.starts_with(start))
                     || word.starts_with('>') && word.contains('{')
                     || word.starts_with(['>', '|'])
                         && !is_comparison(word)
                         && follows_operands(position);
+            let ends_command = word.ends_with(';')
+                && !word.contains(char::is_whitespace)
+                && (has_placeholder(word, offer)
+                    || !word.starts_with('-')
+                        && words.get(position + 1).is_some_and(|next| is_command(next)));
+            let is_code = shell::reader_of(&typed[position], &typed[..position]).is_some();
             OPERATORS.contains(&word)
+                || ends_command
+                || word.starts_with("| ")
+                || is_set_variable(word) && !is_code
                 || is_last && begins_as_syntax
                 || position == 0 && is_open_text
         }
@@ -160,5 +195,8 @@ pub(crate) fn refuse_operators(typed: &[Vec<u8>]) -> Result<(), Failure> {
         "several words are a program and its arguments, so no shell would read the {}",
         words[operator]
     ))
-    .hint(format!("write the command as one word: remuda run {}", node::text::quoted(&text))))
+    .hint(format!(
+        "if it is an argument, add -q; else write the command as one word: remuda run {}",
+        node::text::quoted(&text)
+    )))
 }

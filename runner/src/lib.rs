@@ -24,6 +24,7 @@ mod journal;
 mod lines;
 mod mentions;
 mod named;
+mod numbers;
 mod other_flags;
 mod overlap;
 mod partial_folders;

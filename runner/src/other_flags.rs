@@ -8,7 +8,6 @@ const ADVICE: &[(&str, &str)] = &[
         "use -n N; {1}, {2} and so on are the task's items",
     ),
     ("-I -i --replace --plus --rpl", crate::habits::CHANGE_IN_BASH),
-    ("-q --quote", "leave it out: several words are passed as they are"),
     ("-u --ungroup --latest-line --latestline --ll", "--line-buffer prints lines while tasks run"),
     ("-d --delimiter", "turn the delimiter into NUL with tr, and use -0"),
     (

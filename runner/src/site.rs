@@ -31,6 +31,7 @@ use crate::gaps::Gaps;
 use crate::interruption::UploadWatch;
 use crate::journal::writers::Writer;
 use crate::named::{Named, Source, named_in};
+use crate::numbers::ARRAY_VARIABLE;
 use crate::paths::{is_hidden, relative, typed_path_of};
 use crate::patterns::matches_of;
 use crate::scripts::CommandCode;
@@ -429,7 +430,10 @@ impl<'a> Site<'a> {
     }
 
     fn command_of(&self, tasks: &mut [Task]) -> remuda::Result<Command> {
-        let mut command = batch::command_of(tasks)?;
+        // In a job of a Slurm array, that variable is the shell's.
+        let is_slurm_array =
+            self.flags.array.is_some() && std::env::var_os(ARRAY_VARIABLE).is_none();
+        let mut command = batch::command_of(tasks, is_slurm_array)?;
         command.written_by(FrontEnd::Flags, None).directives(false).limits(&self.limits);
         command.script_name(shown_command(self.flags));
         let functions = tasks.iter().flat_map(|task| &task.functions);

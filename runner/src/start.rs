@@ -8,10 +8,11 @@ use crate::event_loop::EventLoop;
 use crate::flags::Run;
 use crate::items::{self, Grouping, Sources};
 use crate::journal::Journals;
+use crate::numbers::{INDEX_VARIABLE, SEQ_VARIABLE};
 use crate::placeholder::Field;
 use crate::scripts::CommandCode;
 use crate::site::{Site, check_for_cluster, has_mirror};
-use crate::tasks::{INDEX_VARIABLE, Naming, Tasks};
+use crate::tasks::{Naming, Tasks};
 use crate::template::{Surroundings, Template, line_of};
 use crate::{flow, functions, overlap, path_texts, printer, program};
 
@@ -48,7 +49,8 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     check_for_cluster(flags, &code, &folder)?;
     let has_pipe = sources.has_pipe;
     let mut tasks = Tasks::new(sources.combine()?, template, grouping);
-    tasks.uses_index = flags.array.is_none() && code.has_anywhere(INDEX_VARIABLE);
+    tasks.uses_index = code.has_anywhere(SEQ_VARIABLE)
+        || flags.array.is_none() && code.has_anywhere(INDEX_VARIABLE);
     tasks.keeps_groups = flags.resume;
     let journals = Journals::of(&folder, &typed);
     if flags.dry_run {
@@ -86,6 +88,7 @@ fn template_of(
     let is_in_mirror = |test: fn(&str) -> bool| has_mirror && code.shell_texts().any(test);
     let around = Surroundings {
         offer: &sources.offer(grouping),
+        is_quoted: flags.quote,
         has_groups: grouping != Grouping::Count(1),
         needs_shell: typed.first().is_some_and(|word| program::needs_shell(word, flags)),
         changes_folder: is_in_mirror(|text| node::shell::changes_folder(text.as_bytes())),

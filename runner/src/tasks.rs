@@ -19,6 +19,7 @@ use crate::held::HeldStreams;
 use crate::items::{Grouping, Items};
 use crate::journal::{History, Key};
 use crate::named::{Named, escaped, is_path, name_item, named_in, named_in_task};
+use crate::numbers::{INDEX_VARIABLE, SEQ_VARIABLE};
 use crate::patterns::shell_patterns;
 use crate::placeholder::{Field, Item};
 use crate::scripts::CommandCode;
@@ -33,8 +34,6 @@ const FILLED_BYTES: usize = COMMAND_BYTES - 4_096;
 
 /// The most commands whose items `-X` holds back, to share them evenly.
 const HELD_COMMANDS: usize = 8;
-
-pub(crate) const INDEX_VARIABLE: &str = "REMUDA_INDEX";
 
 /// The items of a task, and its number.
 #[derive(Clone, Debug, Default)]
@@ -53,6 +52,8 @@ pub(crate) struct Task {
     pub(crate) label: Vec<u8>,
     /// Its `$REMUDA_INDEX`.
     pub(crate) index: u64,
+    /// Its `{#}`.
+    pub(crate) number: u64,
     pub(crate) keys: Vec<Key>,
     pub(crate) words: Vec<Vec<u8>>,
     /// True if its last word is text for bash.
@@ -235,8 +236,14 @@ impl Tasks {
     fn task_of(&mut self, items: Vec<Item>, keys: Vec<Key>) -> Task {
         let group = Group { number: self.task_count, position: 0, items };
         let held = self.history.take_held(&keys);
-        let mut task =
-            Task { label: group.label(), index: group.number - 1, keys, held, ..Task::default() };
+        let mut task = Task {
+            label: group.label(),
+            index: group.number - 1,
+            number: group.number,
+            keys,
+            held,
+            ..Task::default()
+        };
         if self.keeps_groups {
             task.group = group.clone();
         }
@@ -410,5 +417,6 @@ impl Iterator for Tasks {
 }
 
 fn names_index(text: &[u8]) -> bool {
-    text.windows(INDEX_VARIABLE.len()).any(|part| part == INDEX_VARIABLE.as_bytes())
+    let has = |name: &&str| text.windows(name.len()).any(|part| part == name.as_bytes());
+    [INDEX_VARIABLE, SEQ_VARIABLE].iter().any(has)
 }

@@ -72,6 +72,8 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) offer: &'a Offer,
     /// True if a task may have several items.
     pub(crate) has_groups: bool,
+    /// True if the user has said that no word is meant as a shell's syntax.
+    pub(crate) is_quoted: bool,
     /// True if only a shell finds the first word, as it does an exported function.
     pub(crate) needs_shell: bool,
     /// True if the command may use an item in another folder of a mirror than the current one.
@@ -141,7 +143,8 @@ impl Template {
                 let word = Word::code(text, around)?.with_uses_as_text(typed, 0, around);
                 return Ok(of(vec![word], Form::Text));
             }
-            _ => habits::refuse_operators(typed)?,
+            _ if around.is_quoted => {}
+            _ => habits::refuse_syntax(typed, around.offer)?,
         }
         let mut words = Vec::new();
         for (position, text) in typed.iter().enumerate() {

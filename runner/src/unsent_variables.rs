@@ -13,7 +13,7 @@ use crate::code::Code;
 /// They describe a machine or an account, so a task means those of its worker.
 const OF_WORKER: &str = "_ CONDA_PREFIX CUDA_DEVICE_ORDER CUDA_VISIBLE_DEVICES DISPLAY HOME HOSTNAME LANG \
     LOGNAME OLDPWD PATH PWD ROCR_VISIBLE_DEVICES SHELL SHLVL TERM TMPDIR USER VIRTUAL_ENV";
-const PREFIXES_OF_WORKER: [&str; 3] = ["REMUDA_", "SSH_", "XDG_"];
+const PREFIXES_OF_WORKER: [&str; 4] = ["PARALLEL_", "REMUDA_", "SSH_", "XDG_"];
 
 /// The texts before the name of a variable that a shell reads.
 const SHELL_MARKS: [&str; 5] = ["$", "${", "${#", "${!", "$("];

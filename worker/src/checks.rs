@@ -101,10 +101,11 @@ fn try_task(context: &RuntimeContext, file: FileId, length: u64) -> Finding {
         memory_bytes: spec.description.memory_bytes,
         may_overlap: false,
         devices: &[],
+        slot: 0,
         started,
     };
     let cancel = Cancel::new(std::thread::current());
-    let end = Runtimes::new(context.clone()).execute(0, task, Duration::ZERO, &cancel);
+    let end = Runtimes::new(context.clone()).execute(task, Duration::ZERO, &cancel);
     let output = |kind| end.outputs.iter().find(|it| it.kind == kind);
     if end.state == TaskState::Done && output(OutputKind::File).is_some() {
         return Finding::ok("task", format!("read an input and stored an output in {}", end.wall));

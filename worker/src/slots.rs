@@ -381,15 +381,10 @@ impl<W: Fn()> Executor<W> {
                     memory_bytes: spec.description.memory_bytes,
                     may_overlap: spec.may_overlap,
                     devices: &piece.devices,
+                    slot: self.number,
                     started: Instant(0),
                 };
-                let end = self.runtimes.execute_next(
-                    self.number,
-                    task,
-                    epoch,
-                    &piece.cancel,
-                    &mut self.line,
-                );
+                let end = self.runtimes.execute_next(task, epoch, &piece.cancel, &mut self.line);
                 next = self.next_task(&piece, Some(end));
             }
             (self.line.wake.0)();

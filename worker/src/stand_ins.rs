@@ -237,6 +237,7 @@ impl StandIns {
                     memory_bytes: spec.description.memory_bytes,
                     may_overlap: false,
                     devices: &[],
+                    slot: 0,
                     started: clock.now(),
                 };
                 let ending = match &mut runtime {

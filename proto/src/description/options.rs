@@ -83,6 +83,13 @@ pub const SCRIPTS_VARIABLE: &str = "_REMUDA_SCRIPTS";
 /// The variable that keeps `--reuse` from the results of release 0.4.0, if the command walks inputs that were links there.
 pub const WALKS_VARIABLE: &str = "_REMUDA_WALKS";
 
+/// The variable with which a job asks for numbers in further variables: words such as `NAME=1`, for the
+/// task's index plus 1. Its tasks also get [`SLOT_VARIABLE`].
+pub const NUMBERING_VARIABLE: &str = "_REMUDA_NUMBERING";
+
+/// GNU parallel's variable for the number of a task's slot, from 1.
+pub const SLOT_VARIABLE: &str = "PARALLEL_JOBSLOT";
+
 /// The variable that tells numerical libraries how many threads to start.
 pub const THREADS_VARIABLE: &str = "OMP_NUM_THREADS";
 

@@ -12,6 +12,7 @@ fn template(typed: &[&str], has_groups: bool) -> Result<Template, Failure> {
     Template::parse(
         &typed,
         &Surroundings {
+            is_quoted: false,
             offer,
             has_groups,
             needs_shell: false,
@@ -134,7 +135,13 @@ fn other_interpreters_get_a_warning_only_for_a_value_that_could_harm() {
 
 #[test]
 fn habits_that_would_do_something_else_are_refused() {
-    let commands: [&[&str]; 17] = [
+    let commands: [&[&str]; 23] = [
+        &["rm", "-f", "{}.gz;", "gzip", "{}"],
+        &["rm", "-f", "old;", "sh", "{}"],
+        &["echo", "{}", "| tee", "{}.log"],
+        &["cp", "{}", "$PATH"],
+        &["cp", "{}", "${PATH}/{/}"],
+        &["echo", "$PARALLEL_SEQ"],
         &["echo", "{}", ">>log"],
         &["echo", "{}", "|wc"],
         &["echo", "{}", ">&2"],
@@ -156,7 +163,12 @@ fn habits_that_would_do_something_else_are_refused() {
     for command in commands {
         assert!(template(command, false).is_err(), "{command:?}");
     }
-    let plain: [&[&str]; 6] = [
+    let plain: [&[&str]; 11] = [
+        &["awk", "{print $1}"],
+        &["awk", "$NO_SUCH_NAME", "{}"],
+        &["sh", "-c", "$PATH", "{}"],
+        &["sed", "s/a/b/;", "{}"],
+        &["sqlite3", "{}", "select '{}' from t;"],
         &["printf", "{%s}\\n", "{%Y-%m}"],
         &["npm", "view", "{}", ">=1.0"],
         &["grep", ">chr1", "{}"],
@@ -184,6 +196,7 @@ fn groups_of_several_values_are_filled_as_by_parallel() {
     };
     let offer = &Offer { width: 6, ..Offer::default() };
     let around = Surroundings {
+        is_quoted: false,
         offer,
         has_groups: true,
         needs_shell: false,

@@ -11,8 +11,8 @@ use client::find;
 use node::clock::time_of_day;
 use proto::description::{
     ALL_CPUS, DEFAULT_CPU_MILLI, DEFAULT_UMASK, FOR_GET_VARIABLE, IN_START_FOLDER,
-    PlaceholderValues, Program, Runtime as RuntimeKind, STDIN_INPUT, THREADS_VARIABLE,
-    UMASK_VARIABLE, memory_variable,
+    NUMBERING_VARIABLE, PlaceholderValues, Program, Runtime as RuntimeKind, SLOT_VARIABLE,
+    STDIN_INPUT, THREADS_VARIABLE, UMASK_VARIABLE, memory_variable,
 };
 use proto::flow::SearchPath;
 use proto::limits::ARGUMENT_BYTES;
@@ -84,6 +84,7 @@ impl Invocation<'_> {
             *path = with_scripts(path, &step.plan.search_path, self.start);
         }
         environment.remove(OsStr::new(FOR_GET_VARIABLE));
+        environment.remove(OsStr::new(NUMBERING_VARIABLE));
         let umask = environment.remove(OsStr::new(UMASK_VARIABLE));
         let umask = umask.and_then(|text| u32::from_str_radix(text.to_str()?, 8).ok());
         let fetched = self.view.and_then(|view| view.program.as_ref());
@@ -194,9 +195,25 @@ impl Invocation<'_> {
             .chain(devices)
             .chain(remudas)
             .chain(line)
+            .chain(self.numbers())
             .chain(memory_variable(self.task.memory_bytes))
             .filter(|(name, _)| !is_hidden(name))
             .collect()
+    }
+
+    /// Returns the variables that [`NUMBERING_VARIABLE`] asks for.
+    fn numbers(&self) -> Vec<(OsString, OsString)> {
+        let mut variables = self.task.spec.description.environment.iter();
+        let Some((_, offsets)) = variables.find(|(name, _)| name == NUMBERING_VARIABLE) else {
+            return Vec::new();
+        };
+        let number = |offset: &str| {
+            let (name, offset) = offset.split_once('=')?;
+            let index: i128 = self.places.index.parse().ok()?;
+            Some((name.into(), index.checked_add(offset.parse().ok()?)?.to_string().into()))
+        };
+        let slot = (SLOT_VARIABLE.into(), (self.task.slot + 1).to_string().into());
+        offsets.split(' ').filter_map(number).chain([slot]).collect()
     }
 
     /// Moves the `PWD` of the user's shell into the task's mirror, if it has one. That path may have links.

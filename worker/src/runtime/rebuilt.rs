@@ -83,6 +83,7 @@ impl Rebuilding {
             memory_bytes,
             may_overlap: false,
             devices: &[],
+            slot: 0,
             started: clock.now(),
         };
         let mut folder =

@@ -80,7 +80,6 @@ impl Runtimes {
     /// Executes a task and, for calls, some of the following tasks. Returns the result of the last.
     pub fn execute_next(
         &mut self,
-        slot: u32,
         task: Task<'_>,
         epoch: Duration,
         cancel: &Cancel,
@@ -100,13 +99,13 @@ impl Runtimes {
         let RuntimeKind::Calls(calls) = &spec.description.runtime else {
             // A second handle would count as a second task that shares the inputs.
             drop(prepared);
-            return self.execute(slot, task, epoch, cancel);
+            return self.execute(task, epoch, cancel);
         };
         let task = Task { spec, started: self.context.clock.now(), ..task };
         let wake = self.wake.register_with(cancel);
         calls::execute(
             &self.context,
-            calls::Slot { number: slot, epoch },
+            calls::Slot { number: task.slot, epoch },
             &task,
             calls,
             following,
@@ -117,18 +116,12 @@ impl Runtimes {
 
     /// Executes a task and measures its times. `epoch` is the time of day at which the clock read
     /// zero.
-    pub fn execute(
-        &mut self,
-        slot: u32,
-        task: Task<'_>,
-        epoch: Duration,
-        cancel: &Cancel,
-    ) -> TaskEnd {
+    pub fn execute(&mut self, task: Task<'_>, epoch: Duration, cancel: &Cancel) -> TaskEnd {
         self.context.interpreters.free_devices(task.devices);
         let started = self.context.clock.now();
         let task = Task { started, ..task };
         let ending = self.of(&task.spec.description.runtime).execute(&task, cancel);
         let wall = self.context.clock.now().since(started);
-        ending.at(slot, task.index, epoch.as_micros().saturating_add(started.0), wall)
+        ending.at(task.slot, task.index, epoch.as_micros().saturating_add(started.0), wall)
     }
 }

@@ -43,6 +43,8 @@ pub struct Task<'a> {
     pub may_overlap: bool,
     /// The environment variables that name the task's devices.
     pub devices: &'a [(String, String)],
+    /// The number of the slot that executes it, from 0.
+    pub slot: u32,
     /// The start time.
     pub started: Instant,
 }

@@ -59,10 +59,11 @@ impl Fixture {
             memory_bytes: spec.description.memory_bytes,
             may_overlap: false,
             devices: &[],
+            slot: 0,
             started: Instant(0),
         };
         let cancel = Cancel::new(std::thread::current());
-        self.runtimes().execute(0, task, Duration::ZERO, &cancel)
+        self.runtimes().execute(task, Duration::ZERO, &cancel)
     }
 
     /// Executes a task on another thread.
@@ -79,9 +80,10 @@ impl Fixture {
                 memory_bytes: spec.description.memory_bytes,
                 may_overlap: false,
                 devices: &[],
+                slot: 0,
                 started: Instant(0),
             };
-            runtimes.execute(0, task, Duration::ZERO, &cancel)
+            runtimes.execute(task, Duration::ZERO, &cancel)
         });
         (receive.recv().unwrap(), thread)
     }
@@ -377,9 +379,10 @@ fn a_task_sees_nothing_of_the_previous_task() {
             memory_bytes: spec.description.memory_bytes,
             may_overlap: false,
             devices: &[],
+            slot: 0,
             started: Instant(0),
         };
-        let end = runtimes.execute(0, task, Duration::ZERO, &cancel);
+        let end = runtimes.execute(task, Duration::ZERO, &cancel);
         assert_eq!(how(&end), (TaskState::Done, 0, Cause::None));
         let [Output { content: OutputContent::Packed(text), .. }] = end.outputs.as_slice() else {
             panic!("{end:?}")
@@ -445,10 +448,11 @@ fn predecessor_process() {
         memory_bytes: spec.description.memory_bytes,
         may_overlap: false,
         devices: &[],
+        slot: 0,
         started: Instant(0),
     };
     let cancel = Cancel::new(std::thread::current());
-    Runtimes::new(context(Path::new(&data), &spawner)).execute(0, task, Duration::ZERO, &cancel);
+    Runtimes::new(context(Path::new(&data), &spawner)).execute(task, Duration::ZERO, &cancel);
 }
 
 #[test]
