@@ -235,6 +235,7 @@ impl From<FindError> for Error {
         match error {
             FindError::Stopped(folder) => unreachable
                 .with_hint(format!("start it: remuda dev --detach --dir {}", folder.display())),
+            FindError::NoRun => unreachable,
             FindError::None => unreachable.with_hint(
                 "start a cluster: remuda dev --detach; or select one: --cluster tcp://HOST:PORT",
             ),

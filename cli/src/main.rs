@@ -27,6 +27,7 @@ fn main() -> ExitCode {
     signals::undo_inherited_settings();
     let ended = match entry {
         Some(launch::private::SERVERS_ENTRY) => launch::private::servers_main(),
+        Some(launch::private::OWN_SERVERS_ENTRY) => launch::private::own_servers_main(),
         Some(launch::private::WORKER_ENTRY) => launch::private::worker_main(),
         _ => commands::run(flags::parse()),
     };

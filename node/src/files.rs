@@ -9,6 +9,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use proto::tree::ModificationTime;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, utimensat};
@@ -159,6 +160,27 @@ pub fn replace(files: &dyn Files, path: &Path, content: &[u8]) -> io::Result<()>
     files.sync_dir(folder)
 }
 
+/// True once this process has said that its files need not survive a power loss.
+static IS_DISPOSABLE: AtomicBool = AtomicBool::new(false);
+
+/// Makes [`RealFiles`] skip every sync in this process, whose data nobody reads after its end.
+pub fn declare_disposable() {
+    IS_DISPOSABLE.store(true, Ordering::Relaxed);
+}
+
+fn is_disposable() -> bool {
+    IS_DISPOSABLE.load(Ordering::Relaxed)
+}
+
+/// Opens or creates a file for locks of both kinds. NFS 4 gives a shared lock only on a file that is
+/// open for reading, and an exclusive one only on a file that is open for writing.
+///
+/// # Errors
+/// Those of opening.
+pub fn open_lock(path: &Path) -> io::Result<fs::File> {
+    fs::File::options().read(true).append(true).create(true).open(path)
+}
+
 /// The real file system. Relative paths start at the working directory.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealFiles;
@@ -213,6 +235,9 @@ impl Files for RealFiles {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        if is_disposable() {
+            return Ok(());
+        }
         fs::File::open(path)
             .and_then(|folder| folder.sync_all())
             .map_err(|error| named("sync folder", path, &error))
@@ -260,6 +285,9 @@ impl File for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        if is_disposable() {
+            return Ok(());
+        }
         self.file.sync_data().map_err(|error| named("sync", &self.path, &error))
     }
 

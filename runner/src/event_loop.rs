@@ -124,7 +124,7 @@ impl<'a> EventLoop<'a> {
         let clock = Clock::start();
         let stop = Stop::on_signals().context(|| "watch for signals".into())?;
         let upload_watch = UploadWatch::start(&stop, site.cluster.clone());
-        let printer = Printer::new(flags.tag, site.is_local());
+        let printer = Printer::new(flags.tag, site.local_name());
         Ok(EventLoop {
             flags,
             site,
@@ -379,8 +379,8 @@ impl<'a> EventLoop<'a> {
     fn check_health(&mut self) -> Result<(), Failure> {
         self.printer.check_reader()?;
         let Some(oldest) = self.entries.values().next() else { return Ok(()) };
-        if let Kind::Local { worker, servers } = &mut self.site.kind
-            && !servers.check().and_then(|()| worker.has_joined(self.site.cluster.client()))?
+        if let Kind::Local { worker, own } = &mut self.site.kind
+            && !own.servers.check().and_then(|()| worker.has_joined(self.site.cluster.client()))?
         {
             self.lookout = Lookout::new(self.clock.now());
         }
@@ -419,9 +419,9 @@ impl<'a> EventLoop<'a> {
             return Ok(());
         }
         // The masters would refuse the results that it still has after a cancellation.
-        if let Kind::Local { worker, servers } = &mut self.site.kind {
+        if let Kind::Local { worker, own } = &mut self.site.kind {
             worker.stop();
-            servers.check()?;
+            own.servers.check()?;
         }
         cancel_all(&self.site.cluster, self.jobs.keys())
     }

@@ -5,8 +5,9 @@ mod report;
 
 use std::path::Path;
 
+use client::private_folder::RUN_PREFIX;
 use launch::dev::core_count;
-use launch::private::{OwnWorker, Servers, WORKER_PREFIX};
+use launch::private::{OwnWorker, Servers};
 use proto::description::LOCAL_RUN_LABEL;
 use remuda::blocking::Cluster;
 use remuda::flags::{ClusterArgs, FlowArgs, Submit};
@@ -59,7 +60,7 @@ pub(crate) fn run(path: &Path, flags: &Run) -> Result<(), Failure> {
     let named = cluster_name(flags.cluster.clone());
     let mut limits = flags.limits.clone();
     let random = node::random::bits().context(|| "draw a name".into())?;
-    let name = format!("{WORKER_PREFIX}{:012x}", random as u64 >> 16);
+    let name = format!("{RUN_PREFIX}{:012x}", random as u64 >> 16);
     match (&named, flags.jobs) {
         // The worker of another run has the variables of another shell, and ends with that run.
         (None, _) => _ = limits.resource(format!("{LOCAL_RUN_LABEL}{name}"), 1),

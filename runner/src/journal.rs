@@ -10,7 +10,7 @@ pub(crate) mod writers;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -119,12 +119,20 @@ impl Key {
 }
 
 impl Journals {
-    /// Machines that share a home folder may have other files at one path, so each has its own journals.
+    /// Machines that share a home folder may have other files at one path, so each has its own journals. But
+    /// if a run on another machine has met this very folder, its link leads to them.
     pub(crate) fn of(folder: &Path, command: &[Vec<u8>]) -> Journals {
-        let host = node::machine::host_name();
-        let place = [host.as_bytes(), folder.as_os_str().as_encoded_bytes()];
-        let key = Key::of(place.into_iter().chain(command.iter().map(Vec::as_slice)));
-        Journals(folder_of_all().join(format!("{:024x}", key.number())))
+        let path = folder_of_all().join(name_of(&node::machine::host_name(), folder, command));
+        let linked = link_of(folder, command).and_then(|link| link.read_link().ok());
+        Journals(linked.map_or(path, |name| folder_of_all().join(name)))
+    }
+
+    /// Lets the runs of other machines in this folder find these journals.
+    pub(crate) fn share(&self, folder: &Path, command: &[Vec<u8>]) {
+        if let Some((link, name)) = link_of(folder, command).zip(self.0.file_name()) {
+            // It is there already after the first run.
+            _ = std::os::unix::fs::symlink(name, link);
+        }
     }
 
     pub(crate) fn begin(&self, is_resumed: bool) -> Result<Journal, Failure> {
@@ -190,6 +198,9 @@ impl Journals {
                 if removed.count() > 0 {
                     _ = fs::remove_dir(folder);
                 }
+            }
+            for link in entries_of(&folder_of_all()).into_iter().filter(|path| !path.exists()) {
+                _ = fs::remove_file(link);
             }
         }
     }
@@ -312,12 +323,25 @@ impl Journal {
 /// living run, whose later jobs share their uploads.
 pub fn jobs_in_use() -> Result<BTreeSet<JobId>, Failure> {
     let mut jobs = BTreeSet::new();
-    for folder in entries_of(&folder_of_all()) {
+    for folder in entries_of(&folder_of_all()).into_iter().filter(|path| !path.is_symlink()) {
         let history = Journals(folder).read()?;
         jobs.extend(history.holding_jobs());
         jobs.extend(history.open_jobs.into_keys().chain(history.jobs_of_living));
     }
     Ok(jobs)
+}
+
+fn name_of(place: &str, folder: &Path, command: &[Vec<u8>]) -> String {
+    let place = [place.as_bytes(), folder.as_os_str().as_encoded_bytes()];
+    format!("{:024x}", Key::of(place.into_iter().chain(command.iter().map(Vec::as_slice))).number())
+}
+
+/// All machines see the same inode and time of birth of a shared folder, but not the same device.
+fn link_of(folder: &Path, command: &[Vec<u8>]) -> Option<PathBuf> {
+    let found = folder.metadata().ok()?;
+    let birth = found.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let identity = format!("inode {} of {}", found.ino(), birth.unwrap_or_default().as_nanos());
+    Some(folder_of_all().join(name_of(&identity, folder, command)))
 }
 
 fn folder_of_all() -> PathBuf {

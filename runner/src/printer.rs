@@ -56,8 +56,8 @@ impl LiveStream {
 }
 
 impl Printer {
-    pub(crate) fn new(has_tags: bool, is_local: bool) -> Printer {
-        Printer { has_tags, has_printed: false, lock: is_local.then(PrintingLock::new).flatten() }
+    pub(crate) fn new(has_tags: bool, local_run: Option<&str>) -> Printer {
+        Printer { has_tags, has_printed: false, lock: local_run.and_then(PrintingLock::of) }
     }
 
     /// Prints a stored stream from the start of a line on.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use client::find::{self, ClusterLookup, FindError};
 use client::private_folder;
 use launch::dev::core_count;
-use launch::private::{OwnWorker, Servers};
+use launch::private::{OwnServers, OwnWorker};
 use proto::description::{JobDescription, LOCAL_RUN_LABEL, Noop, Options, Runtime};
 use proto::ids::{FileId, JobId};
 use proto::mirror::MirrorReport;
@@ -63,7 +63,7 @@ pub(crate) enum Kind {
     /// The worker must stop before the servers are released.
     Local {
         worker: OwnWorker,
-        servers: Servers,
+        own: OwnServers,
     },
     InPlace,
     Mirrored {
@@ -83,12 +83,11 @@ pub(crate) fn cluster_name(flag: Option<String>) -> Option<String> {
     // Each task has that variable. A run inside one would wait for the slot that it takes.
     let name = flag.or(std::env::var(find::VARIABLE).ok().filter(|_| !is_nested()));
     let name = name.filter(|name| !name.is_empty())?;
-    let folder = match ClusterLookup::of_process(Some(name.clone())).find() {
-        Ok(found) => found.folder,
-        Err(FindError::Stopped(folder)) => Some(folder),
-        Err(_) => None,
+    let is_private = match ClusterLookup::of_process(Some(name.clone())).find() {
+        Ok(found) => found.folder.is_some_and(|it| it.starts_with(private_folder::of_machine())),
+        Err(error) => matches!(error, FindError::NoRun),
     };
-    (folder != Some(private_folder::of_cluster())).then_some(name)
+    (!is_private).then_some(name)
 }
 
 /// What the flags ask of any site.
@@ -120,7 +119,7 @@ impl Demands {
             limits.time_limit(timeout.to_std());
         }
         Ok(Demands {
-            run_name: format!("run-{random:012x}"),
+            run_name: format!("{}{random:012x}", private_folder::RUN_PREFIX),
             cpu_milli_per_task: job.cpu_milli,
             most_tasks: flags.jobs.into_iter().chain(own_limit).min(),
             limits,
@@ -167,17 +166,6 @@ pub(crate) fn check_for_cluster(
     Ok(())
 }
 
-/// Waits for private servers that stall. At this point, a signal still ends the run at once.
-fn await_answer(cluster: &Cluster) -> Result<(), Failure> {
-    const SILENT_TIME: std::time::Duration = std::time::Duration::from_secs(20);
-    if count_slots(&cluster.with_timeout(SILENT_TIME)).is_err() {
-        let text = "waiting for the private servers, which do not answer";
-        terminal::output::note(client::internal::Code::Waiting, text);
-        count_slots(cluster)?;
-    }
-    Ok(())
-}
-
 fn count_slots(cluster: &Cluster) -> Result<usize, Failure> {
     let nodes = cluster.client().nodes().or_fail()?;
     let workers = nodes.iter().filter(|node| node.role == Role::Worker);
@@ -215,11 +203,10 @@ impl<'a> Site<'a> {
             None => (core_count() * 1_000).max(cpu_milli_per_task),
         };
         let slot_count = OwnWorker::fitting_slot_count(most_tasks.unwrap_or(core_count()));
-        let servers = Servers::join()?;
-        let cluster = Cluster::at(servers.addresses.clone())?.with_timeout(LOCAL_TIMEOUT);
-        await_answer(&cluster)?;
+        let own = OwnServers::start(&run_name)?;
+        let cluster = Cluster::at(own.servers.addresses.clone())?.with_timeout(LOCAL_TIMEOUT);
         let worker =
-            OwnWorker::start(&servers, &run_name, [].into(), slot_count, cpu_milli, inherited)?;
+            OwnWorker::start(&own.servers, &run_name, [].into(), slot_count, cpu_milli, inherited)?;
         limits.resource(format!("{LOCAL_RUN_LABEL}{run_name}"), 1);
         Ok(Site {
             flags,
@@ -230,7 +217,7 @@ impl<'a> Site<'a> {
             recount_due: None,
             limits,
             variables,
-            kind: Kind::Local { worker, servers },
+            kind: Kind::Local { worker, own },
         })
     }
 
@@ -320,6 +307,14 @@ impl<'a> Site<'a> {
             Kind::Local { worker, .. } => Some(Writer::OwnWorker(worker.name.clone())),
             Kind::InPlace => cluster_name(self.flags.cluster.clone()).map(Writer::Cluster),
             Kind::Mirrored { .. } => None,
+        }
+    }
+
+    /// Returns the name of a run on this machine.
+    pub(crate) fn local_name(&self) -> Option<&str> {
+        match &self.kind {
+            Kind::Local { worker, .. } => Some(&worker.name),
+            Kind::InPlace | Kind::Mirrored { .. } => None,
         }
     }
 
@@ -415,8 +410,8 @@ impl<'a> Site<'a> {
         tasks: &mut [Task],
         tree: Option<FileId>,
     ) -> Result<(), Failure> {
-        if let Kind::Local { servers, .. } = &self.kind {
-            servers.check()?;
+        if let Kind::Local { own, .. } = &self.kind {
+            own.servers.check()?;
         }
         let mut command = self.command_of(tasks)?;
         command.id(job.to_uuid()).in_place();

@@ -70,6 +70,7 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     tasks.naming = site.naming();
     tasks.code_check = site.check_for_items();
     let mut journal = journals.begin(flags.resume)?;
+    journals.share(&folder, &typed);
     if tasks.has_numbered_tasks() {
         journal.mark_as_numbered(site.slot_count)?;
     }

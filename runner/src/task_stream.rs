@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use client::{Client, output_length, private_folder};
 use proto::segment::Output;
@@ -56,14 +56,13 @@ pub(crate) fn remove_files(streams: &[Output]) {
 
 /// Tells the run's own worker that a slow reader holds the run back. Without it, the worker only runs ahead.
 pub(crate) struct PrintingLock {
-    path: PathBuf,
     file: File,
 }
 
 impl PrintingLock {
-    pub(crate) fn new() -> Option<PrintingLock> {
-        let path = private_folder::printing_lock(std::process::id());
-        Some(PrintingLock { file: File::create(&path).ok()?, path })
+    pub(crate) fn of(run_name: &str) -> Option<PrintingLock> {
+        let file = node::files::open_lock(&private_folder::printing_lock(run_name)).ok()?;
+        Some(PrintingLock { file })
     }
 
     pub(crate) fn during<T>(&self, print: impl FnOnce() -> T) -> T {
@@ -71,11 +70,5 @@ impl PrintingLock {
         let printed = print();
         let _ = self.file.unlock();
         printed
-    }
-}
-
-impl Drop for PrintingLock {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.path);
     }
 }

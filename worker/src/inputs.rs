@@ -72,6 +72,9 @@ use crate::logic::job::JobSpec;
 use crate::runtime::{Cancel, remove_folder};
 use crate::spawn::{OWNER, TaskUser};
 
+/// The folder of materialised inputs, in the data folder.
+pub(crate) const FOLDER: &str = "inputs";
+
 /// How long a job's inputs stay after its last task here (estimated: longer than the gap between
 /// two dispatches of a job, shorter than an acceptable wait for disk space).
 const KEPT: Duration = Duration::from_secs(60);
@@ -206,7 +209,7 @@ impl Inputs {
         clock: Clock,
         client: Arc<Client>,
     ) -> io::Result<Inputs> {
-        let all = data.join("inputs");
+        let all = data.join(FOLDER);
         fs::create_dir_all(&all)?;
         let all = all.canonicalize()?;
         let folder = all.join(incarnation.0.to_string());

@@ -37,4 +37,4 @@ pub mod slots;
 pub mod spawn;
 pub mod stand_ins;
 
-pub use service::{FolderLifetime, WorkerError, remove_data, run, run_as};
+pub use service::{FolderLifetime, WorkerError, remove_data, remove_inputs, run, run_as};

@@ -168,7 +168,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         .of_worker(setting.node, setting.incarnation);
     context.uploads = Uploads::new(setting.slot_count, Arc::new(WakeLoop(waker.clone())).into());
     context.leaves_at = leaves_at;
-    context.attachment = worker.is_attached.then(|| Arc::new(Attachment::of_this_process()));
+    context.attachment = worker.is_attached.then(|| Arc::new(Attachment::of_run(&settings.name)));
     context.program_copy = program_copy::provide(folder.path(), user).unwrap_or_else(|error| {
         tracing::warn!(%error, "tasks cannot run `remuda`; install it where their user can reach it");
         None
@@ -227,15 +227,25 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     Ok(())
 }
 
+/// Removes the mounts and the read-only inputs of a worker that has stopped, so that `rm -r` can remove the rest.
+///
+/// # Errors
+/// Fails if a mount in the folder cannot be unmounted, or if the removal fails.
+pub fn remove_inputs(data: &Path) -> io::Result<()> {
+    if let Some(error) = crate::inputs::clean(data).into_iter().next() {
+        return Err(io::Error::other(node::log::chain(&error)));
+    }
+    let inputs = data.join(crate::inputs::FOLDER);
+    if inputs.exists() { crate::runtime::remove_folder(&inputs) } else { Ok(()) }
+}
+
 /// Removes the data folder of a worker that has stopped.
 ///
 /// # Errors
 /// Fails if a mount in the folder cannot be unmounted, or if the removal fails.
 pub fn remove_data(data: &Path) -> io::Result<()> {
-    match crate::inputs::clean(data).into_iter().next() {
-        Some(error) => Err(io::Error::other(node::log::chain(&error))),
-        None => crate::runtime::remove_folder(data),
-    }
+    remove_inputs(data)?;
+    crate::runtime::remove_folder(data)
 }
 
 /// Removes a worker from the roster, so that it does not count as lost.
@@ -261,6 +271,9 @@ fn process_limit(worker: &WorkerConfig, slot_count: u32) -> ProcessLimit {
 
 /// Returns the worker's capacity, using the machine's values for settings that are not given.
 fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<WorkerParams> {
+    // Tasks with the variables of a shell have its GPUs, also in a batch job that names none.
+    let is_of_shell = worker.is_attached || worker.inherit_env;
+    let tenure_of_gpus = if is_of_shell { Tenure::Own } else { allocation.tenure };
     let slot_count = match (worker.slots, allocation.cpu_count) {
         (0, Some(count)) => count,
         (0, None) => u32::try_from(std::thread::available_parallelism()?.get()).unwrap_or(u32::MAX),
@@ -276,7 +289,7 @@ fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<WorkerPa
             0 => crate::machine::total_memory()?.min(allocation.memory_bytes.unwrap_or(u64::MAX)),
             bytes => bytes,
         },
-        offer: crate::resources::find(worker, allocation.tenure),
+        offer: crate::resources::find(worker, tenure_of_gpus),
         tenure: allocation.tenure,
         is_for_upkeep: worker.upkeep_only,
         zone: worker.zone.clone(),

@@ -54,9 +54,9 @@ impl Project {
         let flow = read_name(path)?;
         let folder = folder_of(path);
         let failed =
-            |error| Error::cannot(format!("use {}", folder.join(STATE_FOLDER).display()), &error);
+            |error| Error::cannot(format!("use {}", state_folder(&folder).display()), &error);
         let folder = Path::new(".").join(&folder).canonicalize().map_err(failed)?;
-        let id = identify(&folder.join(STATE_FOLDER)).map_err(failed)?;
+        let id = identify(&state_folder(&folder)).map_err(failed)?;
         let project = Project { flow, folder, id };
         project.claim(path.file_name().unwrap_or_default())?;
         Ok(project)
@@ -104,7 +104,7 @@ impl Project {
     /// Returns the folder of the servers for runs on this machine.
     #[must_use]
     pub fn local_cluster(&self) -> PathBuf {
-        self.folder.join(STATE_FOLDER).join(format!("local-{:.6}/cluster", self.id))
+        state_folder(&self.folder).join(format!("local-{:.6}/cluster", self.id))
     }
 
     /// Returns the path of one of the flow's own files.
@@ -121,11 +121,21 @@ impl Project {
 }
 
 pub(super) fn state_file(folder: &Path, flow: &str, ending: &str) -> PathBuf {
-    folder.join(STATE_FOLDER).join(format!("{flow}.{ending}"))
+    state_folder(folder).join(format!("{flow}.{ending}"))
+}
+
+/// Returns the folder with this user's state. The first user has the plain name, and only they can read
+/// its identity. Each further member of a group has runs and servers of their own.
+fn state_folder(folder: &Path) -> PathBuf {
+    let first = folder.join(STATE_FOLDER);
+    let own = folder.join(format!("{STATE_FOLDER}-{}", rustix::process::geteuid().as_raw()));
+    let is_foreign = File::open(first.join(IDENTITY_FILE))
+        .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
+    if is_foreign || own.exists() { own } else { first }
 }
 
 fn locked(path: &Path) -> io::Result<File> {
-    let file = File::create(path)?;
+    let file = node::files::open_lock(path)?;
     file.lock()?;
     Ok(file)
 }

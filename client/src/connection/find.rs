@@ -59,6 +59,8 @@ pub enum FindError {
     /// The selected local cluster is not running.
     #[error("the cluster of {} is stopped", .0.display())]
     Stopped(PathBuf),
+    #[error("`local` means the newest `remuda run` of this machine, and none runs")]
+    NoRun,
     /// Several clusters are running and none is selected.
     #[error("several clusters run here: say which one by --cluster or {VARIABLE}")]
     Several(Vec<Local>),
@@ -220,7 +222,10 @@ impl ClusterLookup {
                 named.push(last);
                 Err(FindError::Several(named))
             }
-            (None, _) if text == private_folder::NAME => find_local(&private_folder::of_cluster()),
+            (None, _) if text == private_folder::NAME => {
+                let newest = private_folder::of_clusters().into_iter().find(|it| is_held(it));
+                find_local(&newest.ok_or(FindError::NoRun)?)
+            }
             (None, _) => Err(FindError::Unknown(text.to_owned())),
         }
     }

@@ -1,24 +1,31 @@
-//! Finds the folders in which `remuda run` keeps its private cluster and its journals.
+//! Finds the folders in which `remuda run` keeps its private clusters and its journals.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;
 
-/// Selects the private cluster, unless another cluster has this name.
+/// Selects the private cluster of the newest run, unless another cluster has this name.
 #[doc(hidden)]
 pub const NAME: &str = "local";
 
 /// The variable that replaces the folder of all runs. A run sets it for its tasks.
 pub const VARIABLE: &str = "REMUDA_RUN_FOLDER";
 
+/// The beginning of the name of a run, which its worker and its folder have too.
+pub const RUN_PREFIX: &str = "run-";
+
+/// The name of a cluster's folder in that of its run.
+pub const CLUSTER: &str = "cluster";
+
 /// Returns the folder of all runs of this user.
 #[must_use]
 #[doc(hidden)]
 pub fn of_runs() -> PathBuf {
     let path = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    // A worker kills all processes of a task at its end, so the tasks of a cluster cannot share servers.
+    // The task of a cluster may have no home, and what it leaves there would stay.
     let of_task = path("TMPDIR").filter(|_| std::env::var_os("REMUDA_TASK").is_some());
     let usual = || std::env::home_dir().unwrap_or_else(|| "/".into()).join(".local/state");
     path(VARIABLE).unwrap_or_else(|| {
@@ -33,22 +40,21 @@ const PASSED: &str = "remuda: this stream went straight to `remuda run`, as ";
 /// until the run ends.
 #[must_use]
 #[doc(hidden)]
-pub fn of_streams() -> PathBuf {
-    of_cluster().join("streams")
+pub fn of_streams(run_name: &str) -> PathBuf {
+    of_cluster(run_name).join("streams")
 }
 
-/// Returns the file that the run with this process ID locks while it prints.
+/// Returns the file that a run locks while it prints.
 #[must_use]
-#[doc(hidden)]
-pub fn printing_lock(process: u32) -> PathBuf {
-    of_cluster().join(format!("printing-{process}"))
+pub fn printing_lock(run_name: &str) -> PathBuf {
+    of_cluster(run_name).join("printing")
 }
 
 /// Returns what is stored for a stream that lies there under this name.
 #[must_use]
 #[doc(hidden)]
-pub fn stream_in_place_of(name: &str, kind: OutputKind) -> Output {
-    let content = OutputContent::Packed(format!("{PASSED}{name}\n").into_bytes());
+pub fn stream_in_place_of(run_name: &str, name: &str, kind: OutputKind) -> Output {
+    let content = OutputContent::Packed(format!("{PASSED}{run_name}/{name}\n").into_bytes());
     // No task can print such a stream, because one that is really cut is too long to be packed.
     Output { kind, name: Vec::new(), mode: 0, is_cut: true, content }
 }
@@ -58,24 +64,37 @@ pub fn stream_in_place_of(name: &str, kind: OutputKind) -> Output {
 #[doc(hidden)]
 pub fn file_of_stream(stream: &Output) -> Option<PathBuf> {
     let OutputContent::Packed(text) = &stream.content else { return None };
-    let name = str::from_utf8(text).ok()?.strip_prefix(PASSED)?.trim_end();
-    (stream.is_cut && !name.contains('/')).then(|| of_streams().join(name))
+    let (run_name, name) =
+        str::from_utf8(text).ok()?.strip_prefix(PASSED)?.trim_end().split_once('/')?;
+    let is_in_folder = run_name.starts_with(RUN_PREFIX) && !name.contains('/');
+    (stream.is_cut && is_in_folder).then(|| of_streams(run_name).join(name))
 }
 
-/// Returns the folder of the private cluster. Runs share it only if they have the same version, and
-/// reach the same sockets in `/tmp`.
+/// Returns the folder of a run's private cluster.
 #[must_use]
-#[doc(hidden)]
-pub fn of_cluster() -> PathBuf {
-    let sockets =
-        std::fs::metadata("/tmp").map(|found| [found.dev(), found.ino()]).unwrap_or_default();
-    let boot = node::machine::id("");
-    let user = rustix::process::geteuid().as_raw();
-    let digest =
-        node::machine::id(&format!("{boot} {sockets:?} {user} {}", env!("CARGO_PKG_VERSION")));
-    of_runs().join(format!(
-        "machines/{}-{:08x}/cluster",
-        node::machine::host_name(),
-        digest.0 as u32
-    ))
+pub fn of_cluster(run_name: &str) -> PathBuf {
+    of_machine().join(run_name).join(CLUSTER)
+}
+
+/// Returns the folders of this machine's private clusters, the newest first. Some may have ended.
+pub(crate) fn of_clusters() -> Vec<PathBuf> {
+    let runs = std::fs::read_dir(of_machine()).into_iter().flatten().flatten();
+    let mut runs = Vec::from_iter(runs.map(|entry| entry.path()));
+    // A run's folder gets no entry after its start.
+    runs.sort_by_cached_key(|run| run.metadata().and_then(|found| found.modified()).ok());
+    runs.iter().rev().map(|run| run.join(CLUSTER)).collect()
+}
+
+/// Returns the folder of the runs that reach each other's sockets in `/tmp`, and each other's locks.
+#[must_use]
+pub fn of_machine() -> PathBuf {
+    static NAME: LazyLock<String> = LazyLock::new(|| {
+        let sockets =
+            std::fs::metadata("/tmp").map(|found| [found.dev(), found.ino()]).unwrap_or_default();
+        let boot = node::machine::id("");
+        let user = rustix::process::geteuid().as_raw();
+        let digest = node::machine::id(&format!("{boot} {sockets:?} {user}"));
+        format!("{}-{:08x}", node::machine::host_name(), digest.0 as u32)
+    });
+    of_runs().join("machines").join(&*NAME)
 }

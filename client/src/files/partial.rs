@@ -110,7 +110,8 @@ pub fn remove_leftovers(folder: &Path) -> Vec<PathBuf> {
         {
             return Ok(false);
         }
-        flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+        // NFS 4 gives only this kind of lock on a file that is open for reading.
+        flock(&file, FlockOperation::NonBlockingLockShared)?;
         remove(path).map(|()| true)
     };
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();

@@ -7,6 +7,7 @@
 //! - `plan` lists the processes in `dev.toml`, with addresses from `listeners`.
 //! - `supervisor` keeps them running, takes requests through `control` and publishes their state
 //!   through `record`.
+//! - `threads` runs servers inside one process instead.
 //! - `roster` checks that a starting cluster is ready.
 //! - `lock` shows that the cluster runs, and `registry` lets clients find it.
 
@@ -26,6 +27,7 @@ mod start;
 mod status;
 mod stop;
 pub(crate) mod supervisor;
+pub(crate) mod threads;
 
 pub use self::control::start_again;
 pub use self::environment::path_of_tasks;

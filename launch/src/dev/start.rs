@@ -45,7 +45,7 @@ const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(20);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout for one request to the masters of a starting cluster.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of exits after which a cluster is ready without that process.
 const FAILED_STARTS: u64 = 3;
@@ -100,7 +100,7 @@ pub fn start(flags: &DevStart) -> Result<(), Failure> {
     let mut supervisor = Supervisor::new(programs, restart, STOP_TIMEOUT, report);
     obey(made.clone(), Requests::open(&made.folder)?, supervisor.starter());
     supervisor.run(&stop);
-    clean_mounts(&made);
+    remove_inputs(&made);
     drop(entry);
     if !made.folder.join("lock").exists() {
         // Keep the link, so that `remuda dev stop` can tell that the removed folder had a cluster.
@@ -131,20 +131,20 @@ fn obey(made: PreparedCluster, mut requests: Requests, starter: Starter) {
     });
 }
 
-/// Removes the mounts of killed workers, so that the folder can be deleted.
-fn clean_mounts(made: &PreparedCluster) {
+/// Removes what would keep `rm -r` from deleting the folder.
+fn remove_inputs(made: &PreparedCluster) {
     for planned in made.plan.of(Role::Worker) {
-        for error in worker::inputs::clean(&Plan::folder_of(&made.folder, planned)) {
-            eprintln!("warning: a mount of a worker stays behind: {}", node::log::chain(&error));
+        if let Err(error) = worker::remove_inputs(&Plan::folder_of(&made.folder, planned)) {
+            eprintln!("warning: the inputs of a worker stay behind: {error}");
         }
     }
 }
 
 /// A local cluster whose folder is prepared for starting.
 #[derive(Clone, Debug)]
-struct PreparedCluster {
-    folder: PathBuf,
-    plan: Plan,
+pub(super) struct PreparedCluster {
+    pub(super) folder: PathBuf,
+    pub(super) plan: Plan,
     cluster: ClusterId,
     /// How the environment of tasks differs from that of the last start.
     change: Option<String>,
@@ -152,7 +152,7 @@ struct PreparedCluster {
 }
 
 /// Locks the folder and writes the plan, folders and configurations of the processes.
-fn prepare(flags: &DevStart) -> Result<(PreparedCluster, Listeners), Failure> {
+pub(super) fn prepare(flags: &DevStart) -> Result<(PreparedCluster, Listeners), Failure> {
     let named = &flags.folder.dir;
     std::fs::create_dir_all(named).context(|| format!("make {}", named.display()))?;
     // Use an absolute path, because daemons and other commands have different working folders.
@@ -268,7 +268,7 @@ fn ensure_cluster(folder: &Path, plan: &Plan) -> Result<ClusterId, Failure> {
     }
 }
 
-fn config_of(folder: &Path, planned: &Planned) -> PathBuf {
+pub(super) fn config_of(folder: &Path, planned: &Planned) -> PathBuf {
     Plan::folder_of(folder, planned).join(format!("{}.toml", planned.tier))
 }
 

@@ -16,7 +16,8 @@ use terminal::failure::{Context, Failure};
 use terminal::output;
 use worker::FolderLifetime;
 
-use super::servers::{Servers, add_user};
+use super::servers::Servers;
+use super::users;
 use crate::{child, dev, serve};
 
 /// The first argument that makes this program such a worker. Its configuration is its standard input.
@@ -131,7 +132,7 @@ impl OwnWorker {
     /// Returns true while the worker of a run lives. Its data folder has a lock like that of the servers.
     #[must_use]
     pub fn is_alive(name: &str) -> bool {
-        dev::lock::is_held(&private_folder::of_cluster().join(name))
+        dev::lock::is_held(&private_folder::of_cluster(name).join(name))
     }
 
     /// Stops the running tasks, and waits until the worker has reported the finished ones.
@@ -160,8 +161,11 @@ pub fn worker_main() -> Result<(), Failure> {
     _ = node::descriptors::raise();
     let data = config.node.data.clone();
     // The tasks of a killed run still have their grace. Idle servers would remove this folder under them.
-    let _users = add_user(data.parent().unwrap_or(&data)).context(|| "use the servers".into())?;
+    let _users = users::add(data.parent().unwrap_or(&data)).context(|| "use the servers".into())?;
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
-    worker::run_as(config, FolderLifetime::Once, &stop).context(|| "run a worker".into())?;
+    // Only the servers of flows outlive it, and need it to sign off.
+    let lifetime =
+        if config.worker.is_attached { FolderLifetime::Lasting } else { FolderLifetime::Once };
+    worker::run_as(config, lifetime, &stop).context(|| "run a worker".into())?;
     worker::remove_data(&data).context(|| format!("remove {}", data.display()))
 }

@@ -1,4 +1,4 @@
-//! Starts the servers of the private cluster when a run needs them, and ends them when they are idle.
+//! Finds private servers. Starts those of a project's flows when a run needs them, and ends them when they are idle.
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File};
@@ -6,36 +6,27 @@ use std::io::{self, BufRead, BufReader};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::{Duration, UNIX_EPOCH};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use client::find::ClusterLookup;
 use client::private_folder;
-use node::clock::time_of_day;
+use node::files::open_lock;
 use rustix::process::{Resource, Rlimit, Signal};
 use terminal::failure::{Context, Failure};
 
+use super::users::{self, USERS};
 use crate::dev;
 use crate::flags::{DevFolder, DevStart};
 
 /// The first argument that makes this program the supervisor.
 pub const SERVERS_ENTRY: &str = "--private-servers";
 
-/// The beginning of the names of the runs' own workers.
-pub const WORKER_PREFIX: &str = "run-";
-
-/// The argument that makes the supervisor keep the data.
-const FOR_FLOWS: &str = "flows";
-
 const IDLE_VARIABLE: &str = "REMUDA_RUN_IDLE";
 /// Estimated: time for a look at a failed job, and for the next try.
 const IDLE_TIME: Duration = Duration::from_secs(120);
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The time after which the folder of another machine or boot is removed. Their locks may not reach here.
-const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
-/// The files beside the cluster's folder. The first has the time of the last use.
-const USERS: &str = "users";
+/// The files beside the cluster's folder.
 const STARTER: &str = "starter";
 const LOG: &str = "log";
 /// It has the path of the cluster's folder at the last start.
@@ -60,44 +51,35 @@ impl Servers {
         dev::lock::is_held(&self.folder).then_some(()).ok_or_else(ended)
     }
 
-    /// Finds the servers, or starts them.
-    pub fn join() -> Result<Servers, Failure> {
-        Servers::join_in(private_folder::of_cluster(), false)
-    }
-
     /// Finds or starts the servers of a project's flows, whose data stays when they end.
     pub fn join_for_flows(folder: PathBuf) -> Result<Servers, Failure> {
-        Servers::join_in(folder, true)
-    }
-
-    fn join_in(folder: PathBuf, is_for_flows: bool) -> Result<Servers, Failure> {
         let around = folder.with_file_name("");
         let lock = || -> io::Result<[File; 2]> {
             DirBuilder::new().recursive(true).mode(0o700).create(&around)?;
-            let users = add_user(&folder)?;
-            let starter = open(&around.join(STARTER))?;
+            let users = users::add(&folder)?;
+            let starter = open_lock(&around.join(STARTER))?;
             starter.lock()?;
             Ok([users, starter])
         };
         let [users, _starter] = lock().context(|| format!("use {}", around.display()))?;
-        if is_for_flows {
-            stop_if_moved(&folder)?;
-        }
+        stop_if_moved(&folder)?;
         if !dev::lock::is_held(&folder) {
-            start(&folder, is_for_flows)?;
+            fs::write(around.join(PLACE), folder.as_os_str().as_bytes())
+                .context(|| format!("use {}", around.display()))?;
+            drop(spawn(&folder, SERVERS_ENTRY)?);
         }
+        Servers::find(folder, true, users)
+    }
+
+    pub(super) fn find(
+        folder: PathBuf,
+        is_for_flows: bool,
+        users: File,
+    ) -> Result<Servers, Failure> {
         let lookup = ClusterLookup::of_process(Some(folder.display().to_string()));
         let found = lookup.find().context(|| "find the private cluster".into())?;
         Ok(Servers { addresses: found.addresses, folder, is_for_flows, _users: users })
     }
-}
-
-/// Keeps the servers of a folder from ending while the returned file is open.
-pub(super) fn add_user(folder: &Path) -> io::Result<File> {
-    let users = open(&folder.with_file_name(USERS))?;
-    users.lock_shared()?;
-    touch(&users)?;
-    Ok(users)
 }
 
 /// Servers keep the paths of their start, which a renamed project no longer has.
@@ -116,35 +98,27 @@ fn stop_if_moved(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn start(folder: &Path, is_for_flows: bool) -> Result<(), Failure> {
+/// Starts this program with the argument `entry`, and waits until it says that it serves the folder.
+pub(super) fn spawn(folder: &Path, entry: &str) -> Result<Child, Failure> {
     let log = folder.with_file_name(LOG);
-    let await_addresses = || -> io::Result<usize> {
-        // Servers that were killed have left it. What a run must remember is in its journal.
-        if !is_for_flows {
-            _ = fs::remove_dir_all(folder);
-        }
-        fs::write(folder.with_file_name(PLACE), folder.as_os_str().as_bytes())?;
+    let start = || -> io::Result<Option<Child>> {
         let mut command = Command::new(std::env::current_exe()?);
-        command
-            .arg(SERVERS_ENTRY)
-            .arg(folder)
-            .args(is_for_flows.then_some(FOR_FLOWS))
-            .current_dir("/")
-            .env_clear();
+        command.arg(entry).arg(folder).current_dir("/").env_clear();
         command.envs(std::env::var_os(IDLE_VARIABLE).map(|time| (IDLE_VARIABLE, time)));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(File::create(&log)?);
-        let stdout = command.spawn()?.stdout.expect("it is a pipe");
-        BufReader::new(stdout).read_line(&mut String::new())
+        let mut process = command.spawn()?;
+        let stdout = process.stdout.take().expect("it is a pipe");
+        let is_ready = BufReader::new(stdout).read_line(&mut String::new())? > 0;
+        Ok(is_ready.then_some(process))
     };
-    if await_addresses().context(|| "start the private cluster".into())? == 0 {
+    start().context(|| "start the private cluster".into())?.ok_or_else(|| {
         let said = crate::child::last_lines(&fs::read_to_string(&log).unwrap_or_default());
-        return Err(Failure::failed(format!("the private cluster does not start: {said}"))
-            .hint(format!("{} chooses another folder for it", private_folder::VARIABLE)));
-    }
-    Ok(())
+        Failure::failed(format!("the private cluster does not start: {said}"))
+            .hint(format!("{} chooses another folder for it", private_folder::VARIABLE))
+    })
 }
 
-/// Supervises the servers until they are idle.
+/// Supervises the servers of flows until they are idle.
 pub fn servers_main() -> Result<(), Failure> {
     leave_first_run().context(|| "leave the terminal's session".into())?;
     let Some(folder) = std::env::args_os().nth(2).map(PathBuf::from) else {
@@ -157,15 +131,10 @@ pub fn servers_main() -> Result<(), Failure> {
     let given = given.map_err(|why| Failure::usage(format!("{IDLE_VARIABLE}: {why}")))?;
     let idle_time = given.map_or(IDLE_TIME, |time| time.to_std());
     let users =
-        open(&folder.with_file_name(USERS)).context(|| "open the lock of the runs".into())?;
-    let machines = folder.with_file_name("..");
+        open_lock(&folder.with_file_name(USERS)).context(|| "open the lock of the runs".into())?;
     let of_workers = folder.clone();
-    let is_for_flows = std::env::args_os().nth(3).is_some_and(|word| word == FOR_FLOWS);
     std::thread::spawn(move || {
-        if !is_for_flows {
-            remove_abandoned(&machines);
-        }
-        await_idle(&users, idle_time);
+        users::await_idle(&users, idle_time);
         remove_workers(&of_workers);
         // New runs wait until this process has ended.
         std::mem::forget(users);
@@ -179,18 +148,14 @@ pub fn servers_main() -> Result<(), Failure> {
         workers: Some(1),
         slots: Some(1),
         inputs: Some("materialise".into()),
-        folder: DevFolder { dir: folder.clone() },
+        folder: DevFolder { dir: folder },
         is_private: true,
         ..DevStart::default()
-    })?;
-    if is_for_flows {
-        return Ok(());
-    }
-    fs::remove_dir_all(&folder).context(|| format!("remove {}", folder.display()))
+    })
 }
 
-/// The servers outlive the run that starts them. They must not keep its pipes and locks, or its limits.
-fn leave_first_run() -> io::Result<()> {
+/// The servers may outlive the run that starts them. They must not keep its pipes and locks, or its limits.
+pub(super) fn leave_first_run() -> io::Result<()> {
     rustix::process::setsid()?;
     let inherited = fs::read_dir("/proc/self/fd")?
         .flatten()
@@ -206,50 +171,11 @@ fn leave_first_run() -> io::Result<()> {
     Ok(())
 }
 
-/// Returns with an exclusive lock on `users`.
-fn await_idle(users: &File, idle_time: Duration) {
-    loop {
-        std::thread::sleep(CHECK_INTERVAL);
-        if users.try_lock().is_err() {
-            _ = touch(users);
-        } else if unused_for(users) >= idle_time {
-            return;
-        } else {
-            _ = users.unlock();
-        }
-    }
-}
-
 /// Removes the folders and mounts that killed workers have left. No run may be at work.
-fn remove_workers(folder: &Path) {
+pub(super) fn remove_workers(folder: &Path) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-        if entry.file_name().as_bytes().starts_with(WORKER_PREFIX.as_bytes()) {
+        if entry.file_name().as_bytes().starts_with(private_folder::RUN_PREFIX.as_bytes()) {
             _ = worker::remove_data(&entry.path());
         }
     }
-}
-
-fn remove_abandoned(machines: &Path) {
-    for machine in fs::read_dir(machines).into_iter().flatten().flatten() {
-        if let Ok(users) = open(&machine.path().join(USERS))
-            && unused_for(&users) > ABANDONED_AFTER
-            && users.try_lock().is_ok()
-        {
-            _ = fs::remove_dir_all(machine.path());
-        }
-    }
-}
-
-fn open(path: &Path) -> io::Result<File> {
-    File::options().read(true).append(true).create(true).open(path)
-}
-
-fn touch(users: &File) -> io::Result<()> {
-    users.set_modified(UNIX_EPOCH + time_of_day().to_std())
-}
-
-fn unused_for(users: &File) -> Duration {
-    let used = users.metadata().and_then(|found| found.modified()).ok();
-    used.and_then(|used| (UNIX_EPOCH + time_of_day().to_std()).duration_since(used).ok())
-        .unwrap_or_default()
 }

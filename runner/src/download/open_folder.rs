@@ -46,7 +46,7 @@ impl Drop for OpenFolder {
 /// Closes the folders that killed runs have left open.
 pub(crate) fn close_left() {
     for mark in fs::read_dir(folder_of_marks()).into_iter().flatten().flatten() {
-        if File::open(mark.path()).is_ok_and(|file| file.try_lock().is_ok()) {
+        if File::open(mark.path()).is_ok_and(|file| file.try_lock_shared().is_ok()) {
             // The folder may be gone.
             _ = fs::read(mark.path()).and_then(|text| close(&text));
             _ = fs::remove_file(mark.path());

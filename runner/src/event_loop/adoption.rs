@@ -55,8 +55,7 @@ impl EventLoop<'_> {
                 found => found.or_fail()?,
             };
             let can_fetch = tree.is_none() || matches!(self.site.kind, Kind::Mirrored { .. });
-            // The worker of a local job has ended with its run.
-            if self.site.is_local() || !can_fetch {
+            if !can_fetch {
                 _ = client.cancel(job);
             }
             let rows = client.tasks_of(&client.whole(job).or_fail()?).or_fail()?;
@@ -68,9 +67,7 @@ impl EventLoop<'_> {
                 if let Some(&first) = keys.first()
                     && !history.holds_task(first, job, task as u32)
                 {
-                    // The private servers may still have what a killed run has copied.
-                    let held = self.site.is_local().then(|| history.take_held(&keys)).flatten();
-                    tasks.push((task, Task { label, keys, held, ..Task::default() }));
+                    tasks.push((task, Task { label, keys, ..Task::default() }));
                 }
             }
             if can_fetch && !tasks.is_empty() {

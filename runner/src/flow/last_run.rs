@@ -8,6 +8,7 @@ use client::internal::Code;
 use client::logic::jobs::RingOrder;
 use launch::private::{OwnWorker, Servers};
 use node::clock::Clock;
+use node::files::open_lock;
 use node::stop::Stop;
 use node::text::quoted;
 use proto::description::LOCAL_RUN_LABEL;
@@ -68,7 +69,7 @@ impl LastRun {
             file: quoted(&path.to_string_lossy()),
             worker: None,
             servers,
-            mark: File::open(project.state_file(LOCAL)).ok().filter(|_| is_local),
+            mark: is_local.then(|| open_lock(&project.state_file(LOCAL)).ok()).flatten(),
         })
     }
 
@@ -82,7 +83,7 @@ impl LastRun {
         let mark_path = flow.project.state_file(LOCAL);
         let mark = match &servers {
             Some(_) => {
-                File::create(&mark_path).and_then(|file| file.lock_shared().map(|()| Some(file)))
+                open_lock(&mark_path).and_then(|file| file.lock_shared().map(|()| Some(file)))
             }
             None if mark_path.exists() => std::fs::remove_file(&mark_path).map(|()| None),
             None => Ok(None),

@@ -4,6 +4,7 @@ mod attributes;
 mod cluster;
 mod leaks;
 mod local;
+mod machines;
 mod odd_names;
 mod project;
 mod unsent;

@@ -57,7 +57,7 @@ pub fn clean(data: &Path) -> Vec<MountingError> {
     if let Ok(data) = data.canonicalize() {
         mount::clean_overlays(&data.join(TASKS));
     }
-    super::read_only::unbind(&data.join("inputs"), 2);
+    super::read_only::unbind(&data.join(super::FOLDER), 2);
     mount::clean_trees(&data.join(TREES));
     let connections = [IMAGES, MOUNT].map(|name| data.join(name));
     connections.iter().filter_map(|at| mount::clean(at).err()).collect()

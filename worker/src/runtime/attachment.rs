@@ -22,11 +22,11 @@ pub(crate) struct Attachment {
 }
 
 impl Attachment {
-    pub(crate) fn of_this_process() -> Attachment {
+    pub(crate) fn of_run(name: &str) -> Attachment {
         Attachment {
             variables: std::env::vars_os().collect(),
             begun: Mutex::default(),
-            streams: PassedStreams::of_parent(),
+            streams: PassedStreams::of_run(name),
         }
     }
 

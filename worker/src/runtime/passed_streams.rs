@@ -19,7 +19,7 @@ use crate::disk_space;
 use crate::logic::AttemptId;
 use crate::running::Running;
 
-/// So many bytes of large streams are stored, so that `remuda logs` shows those of an everyday run.
+/// So many bytes of large streams are stored, so that `remuda logs` shows those of a running run.
 const STORED_BYTES: u64 = 32 << 20;
 
 /// So many bytes may wait for a slow reader before no further task starts.
@@ -35,6 +35,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(super) struct PassedStreams {
+    run_name: String,
     folder: PathBuf,
     /// The file that the run locks while it prints.
     printing_lock: PathBuf,
@@ -58,11 +59,11 @@ struct Passed {
 }
 
 impl PassedStreams {
-    /// The run is the parent of this process.
-    pub(super) fn of_parent() -> PassedStreams {
+    pub(super) fn of_run(name: &str) -> PassedStreams {
         PassedStreams {
-            folder: private_folder::of_streams(),
-            printing_lock: private_folder::printing_lock(std::os::unix::process::parent_id()),
+            run_name: name.to_owned(),
+            folder: private_folder::of_streams(name),
+            printing_lock: private_folder::printing_lock(name),
             state: Mutex::default(),
         }
     }
@@ -95,7 +96,7 @@ impl PassedStreams {
         fs::create_dir_all(&self.folder).and_then(|()| fs::rename(stream, &path)).ok()?;
         state.waiting.push_back(Passed { path, length, seen_at: None });
         state.waiting_bytes += length;
-        Some(private_folder::stream_in_place_of(&name, kind))
+        Some(private_folder::stream_in_place_of(&self.run_name, &name, kind))
     }
 
     /// Waits while the run's reader is behind, or while the room that is left is for the running tasks.

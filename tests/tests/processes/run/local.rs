@@ -247,7 +247,7 @@ fn prints_with_small_state(script: &str, wanted: &str) {
     }
     let site = Site::empty();
     let _disk = SmallDisk::mount(site.home.place().join("disk"), "300m");
-    let await_end = "while ls -d $TOP/disk/machines/*/cluster >&2; do sleep 0.2; done";
+    let await_end = "while ls -d $TOP/disk/machines/*/*/cluster >&2; do sleep 0.2; done";
     let script = format!("export REMUDA_RUN_FOLDER=$TOP/disk; {script}; {await_end}");
     super::project::prints(&site.home, "", &script, wanted);
 }

@@ -2,10 +2,10 @@
 
 use crate::support::cluster::Cluster;
 
-/// The script ends when the private servers have ended by themselves, and have removed their data.
-const BEGINNING: &str = r#"TOP=$PWD; export XDG_STATE_HOME=$PWD/state REMUDA_RUN_IDLE=1s LC_ALL=C
+/// The script ends when the servers of its killed runs have ended by themselves, and have removed their data.
+const BEGINNING: &str = r#"TOP=$PWD; export XDG_STATE_HOME=$PWD/state LC_ALL=C
 await() { until "$@" >/dev/null 2>&1; do sleep 0.05; done; }
-has_no_servers() { ! ls -d $TOP/state/remuda/run/machines/*/cluster; }
+has_no_servers() { ! ls -d $TOP/state/remuda/run/machines/*/*/cluster; }
 trap 'jobs -p | xargs -r kill 2>/dev/null || :; await has_no_servers' EXIT
 run() { remuda run $WHERE "$@"; }
 mkdir -p project; cd project
