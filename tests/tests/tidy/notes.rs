@@ -16,7 +16,7 @@ the pages of a job stay as they are. Unknown codes are ignored.
 
 | Where | The code is |
 | --- | --- |
-| a terminal | in brackets after `note:`; a pipe or a file gets the sentence alone |
+| a command's standard error | in brackets after `note:` |
 | `submit --dry-run --json`, and a submission over HTTP | in `note_codes` |
 | Python | `RemudaWarning.code` |
 | a task's standard error | in brackets at the end of the line, except for `changed_program` |

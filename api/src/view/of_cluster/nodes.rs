@@ -18,7 +18,7 @@ use crate::view::words::{InputWay, RingState, Tier};
 pub struct Node {
     /// The node's UUID.
     pub node: Uuid,
-    /// Its name; empty for a node of an earlier release.
+    /// Its name; empty for a node that has not started since release 0.2.0.
     pub name: String,
     /// The reason why a worker is drained, unless it takes tasks.
     pub drained: Option<String>,
@@ -50,7 +50,7 @@ pub struct Node {
     pub inputs: Option<InputWay>,
     /// The named resources of a worker that responds.
     pub resources: Option<Map<String, Value>>,
-    /// The CPUs of the machine of a worker that responds. It and the next three need release 0.4.0.
+    /// The CPUs of the machine of a worker that responds.
     pub cpus: Option<u64>,
     /// Those that all its processes have kept busy in the last seconds, in thousandths.
     pub busy_cpu_milli: Option<u64>,

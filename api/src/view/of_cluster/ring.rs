@@ -58,7 +58,7 @@ pub struct Ring {
 pub struct RingNode {
     /// The node's UUID.
     pub node: Uuid,
-    /// Its name; empty for a node of an earlier release.
+    /// Its name; empty for a node that has not started since release 0.2.0.
     pub name: String,
     /// Its address for other nodes and clients.
     pub address: String,

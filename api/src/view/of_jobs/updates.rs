@@ -42,7 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub struct NodeUpdate {
     /// The reporting node.
     pub node: Uuid,
-    /// Its name; empty for a node of an earlier release.
+    /// Its name; empty for a node that has not started since release 0.2.0.
     pub name: String,
     /// The kind of the node.
     pub tier: Tier,

@@ -11,7 +11,7 @@ fn prints(script: &str, wanted: &str) {
 }
 
 #[test]
-fn tasks_have_this_shell_and_no_released_command_finds_their_cluster() {
+fn tasks_have_this_shell_and_no_other_command_finds_their_cluster() {
     prints(
         r#"export WORD=confidential TMPDIR=$PWD; ulimit -Sn 333; umask 027; twice() { echo $1$1; }; export -f twice
         run 'echo ${#WORD} $(ulimit -n) $(umask) ${PWD##*/} ${TMPDIR##*/} $(twice {})' ::: a 2>&1
