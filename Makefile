@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-all test-workflows test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote docs pictures test-install test-source test-snakemake test-gromacs test-ssh test-kubernetes test-slurm test-systemd test-arm64 sim years fuzz chaos life bench figures compare compare-run images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-long test-all test-workflows test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote docs pictures test-install test-source test-snakemake test-gromacs test-ssh test-kubernetes test-slurm test-systemd test-arm64 sim years fuzz chaos life bench figures compare compare-run images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -79,14 +79,21 @@ demo: ## run a job on a temporary cluster, kill a process of each tier, and comp
 
 # Downloads and checks go on during the build. That runs clippy through scripts/rustc, and a second
 # build repeats its warnings.
-test: setup ## run setup, all checks and all tests, then list the skipped tests
-	@mkdir -p target && rm -f $(SKIPPED)
-	@$(MAKE) --no-print-directory check-sources & status=0; \
-	timeout $(BUILD_TIMEOUT) $(build_tests) || status=$$?; wait $$!; exit $$status
+test: ## run setup, all checks and the tests; list the slowest, the skipped ones, and the time of each phase
+	@mkdir -p target && rm -f $(SKIPPED) target/phases
+	@scripts/phase setup $(MAKE) --no-print-directory setup
+	@scripts/phase 'checks of the sources, beside the build' $(MAKE) --no-print-directory check-sources & status=0; \
+	scripts/phase build timeout $(BUILD_TIMEOUT) $(build_tests) || status=$$?; wait $$!; exit $$status
 	@timeout $(BUILD_TIMEOUT) $(build_tests) --quiet --message-format=json | \
 	  awk '/"reason":"compiler-message"/ { found = 1 } END { if (found) print "error: the build has warnings"; exit found }'
 	@status=0; scripts/test $(TEST_TIMEOUT) $(SKIPPED) || status=$$?; \
-	scripts/skipped $(SKIPPED); exit $$status
+	scripts/skipped $(SKIPPED); echo phases:; cat target/phases; exit $$status
+
+test-long: setup-tests ## run the long searches: all seeds of the simulator, its planted bugs, chaos, life and random scripts; needs root
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@REMUDA_LONG=1 timeout $(TEST_TIMEOUT) cargo test --locked --workspace --test simulation -- --include-ignored
+	@REMUDA_LONG=1 timeout $(TEST_TIMEOUT) cargo test --locked --workspace --test processes -- chaos:: life::
+	@REMUDA_LONG=1 timeout $(TEST_TIMEOUT) scripts/test-python tests/test_{composed,flows,observed}.py
 
 test-all: ## run `make test` and the further checks, which takes hours; goes on after a failure, and lists the results
 	@scripts/test-all

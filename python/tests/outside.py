@@ -25,6 +25,11 @@ PROCESSOR = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
 KEYS = {"AWS_ACCESS_KEY_ID": "planted-id", "AWS_SECRET_ACCESS_KEY": "planted-secret"}
 
 
+def short_or_long(short, long):
+    """The number of seeds for `make test`, or for `make test-long`."""
+    return long if "REMUDA_LONG" in os.environ else short
+
+
 def require(prerequisite, is_met):
     if not is_met:
         assert prerequisite not in os.environ.get("REMUDA_REQUIRE", "")

@@ -2,8 +2,9 @@
 
 import composer
 import pytest
+from outside import short_or_long
 
-QUICK, LONG = 16, 400
+QUICK, LONG = short_or_long(3, 48), 400
 
 SEEDS = [pytest.param(n, marks=[pytest.mark.slow] * (n >= QUICK)) for n in range(LONG)]
 

@@ -15,6 +15,7 @@ import time
 from pathlib import Path
 
 import pytest
+from outside import short_or_long
 
 import remuda
 
@@ -176,7 +177,7 @@ class Model:
         return sorted(line for it in self.tasks if it.recipe in needed for line in it.lines)
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("FLOW_SEEDS", "2"))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("FLOW_SEEDS", short_or_long(1, 8)))))
 @pytest.mark.timeout(600)
 def test_exactly_the_predicted_tasks_run(seed, tmp_path):
     def run(*words):

@@ -17,6 +17,7 @@ pub mod fuzz;
 mod inboxes;
 pub mod injected_bugs;
 pub mod kind;
+pub mod length;
 mod lone_master;
 mod machine;
 pub mod needs;

@@ -1,6 +1,6 @@
 //! Disturbs a closed cluster of real processes while people use it, and then checks the history.
 //!
-//! `make test` causes each kind of fault once. `make chaos` goes on for `CHAOS_MINUTES`. `CHAOS_SEED`
+//! `make test` causes three kinds of fault, and `make test-long` each once. `make chaos` goes on for `CHAOS_MINUTES`. `CHAOS_SEED`
 //! decides the order, victims and lengths of the faults, but not the timing of the processes.
 
 mod faults;
@@ -50,7 +50,8 @@ fn run(network: Network) {
             while counts.is_empty() || clock.now().0 < length.0 {
                 let mut faults = Fault::ALL;
                 rng.shuffle(&mut faults);
-                for fault in faults {
+                let is_whole = cluster_tests::length::is_long() || length > Duration::ZERO;
+                for fault in faults.into_iter().take(if is_whole { faults.len() } else { 3 }) {
                     print!("{:>7.1} s: ", Duration(clock.now().0).as_secs_f64());
                     fault.cause(&mut machines, &mut rng);
                     *counts.entry(fault).or_default() += 1;

@@ -4,8 +4,8 @@
 //! `flow.rs` has three jobs that build on each other, and `flow_readers.rs` their comparison.
 //! `sheet.rs` edits a sample sheet whose tasks are reused, and `long_task.rs` goes on from checkpoints.
 //! `second_thoughts.rs` has undo, dated backups and preemption.
-//! `LIFE_SEED` decides the steps, but not the timing of the processes. `make test` lives for a minute,
-//! and `make life` for `LIFE_MINUTES`.
+//! `LIFE_SEED` decides the steps, but not the timing of the processes. `make test` meets three mishaps,
+//! `make test-long` lives for five minutes, and `make life` for `LIFE_MINUTES`.
 
 mod flow;
 mod flow_readers;
@@ -18,6 +18,7 @@ mod steps;
 
 use std::collections::BTreeMap;
 
+use cluster_tests::length::short_or_long;
 use cluster_tests::needs::{Need, has};
 use node::clock::Clock;
 use proto::time::Duration;
@@ -59,7 +60,7 @@ const MISHAPS: [Step; 14] = [
 
 #[test]
 fn a_cluster_keeps_what_its_user_has_through_a_life() {
-    let (seed, minutes) = (number("LIFE_SEED", 1), number("LIFE_MINUTES", 1));
+    let (seed, minutes) = (number("LIFE_SEED", 1), number("LIFE_MINUTES", short_or_long(0, 5)));
     let equipment =
         Equipment { has_small_disks: has(Need::Root), has_false_clock: has(Need::Faketime) };
     // The test runner shows these lines after a failure.
@@ -71,7 +72,7 @@ fn a_cluster_keeps_what_its_user_has_through_a_life() {
         step(life);
         *counts.entry(name).or_default() += 1;
     };
-    // The first mishaps are the same for every seed, so that one minute has the worst of them.
+    // The first mishaps are the same for every seed, so that a short life has the worst of them.
     let mut mishaps = MISHAPS;
     WORK.into_iter().for_each(|step| take(&mut life, step));
     for turn in (0..).take_while(|turn| *turn < 3 || clock.now().0 < minutes * 60_000_000) {
@@ -93,14 +94,14 @@ fn a_cluster_keeps_what_its_user_has_through_a_life() {
 fn every_reader_agrees_with_the_model_after_each_step_of_a_flow() {
     let equipment = Equipment { has_small_disks: false, has_false_clock: false };
     let mut life = Life::begin(number("LIFE_SEED", 1), equipment);
-    (0..number("FLOW_TURNS", 10)).for_each(|_| life.work_on_flow());
+    (0..number("FLOW_TURNS", short_or_long(3, 30))).for_each(|_| life.work_on_flow());
 }
 
 #[test]
 fn after_each_edit_of_a_sheet_exactly_the_predicted_tasks_run() {
     let equipment = Equipment { has_small_disks: false, has_false_clock: false };
     let mut life = Life::begin(number("LIFE_SEED", 1), equipment);
-    (0..number("SHEET_EDITS", 25)).for_each(|_| life.edit_sheet());
+    (0..number("SHEET_EDITS", short_or_long(8, 75))).for_each(|_| life.edit_sheet());
 }
 
 #[test]

@@ -59,8 +59,9 @@ impl Life {
                 self.ok("remuda ring sweep --wait");
             }
         };
-        let (stored, _) =
-            client.put_tree_with(&folder, &FolderOptions::default(), &mut sweep).expect("an upload");
+        let (stored, _) = client
+            .put_tree_with(&folder, &FolderOptions::default(), &mut sweep)
+            .expect("an upload");
         client
             .set_name(&name, stored.pointer, stored.report.stamp)
             .expect("its stamp is new enough");

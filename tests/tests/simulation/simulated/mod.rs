@@ -10,16 +10,11 @@ mod stories;
 mod years;
 
 use cluster_tests::kind::World;
+use cluster_tests::length::{is_long, short_or_long};
 use cluster_tests::report::{Counter, Outcome};
 use cluster_tests::runs::run_while;
 use cluster_tests::scenarios;
 use cluster_tests::trace::Print;
-
-/// The number of bank seeds that every commit runs. `make sim` runs more.
-const SEEDS: u64 = 60;
-
-/// The number of pipeline seeds that every commit runs. With fewer, some rare faults never occur.
-const PIPELINE_SEEDS: u64 = 100;
 
 fn quietly(seed: u64) -> Outcome {
     World::Bank.run(seed, Print::Nothing)
@@ -27,7 +22,8 @@ fn quietly(seed: u64) -> Outcome {
 
 #[test]
 fn the_bank_simulation_keeps_every_invariant() {
-    let (summary, failures) = run_while(World::Bank, 1, |seed| seed <= SEEDS, quietly);
+    let (summary, failures) =
+        run_while(World::Bank, 1, |seed| seed <= short_or_long(4, 60), quietly);
     println!("{summary}");
     for failure in &failures {
         println!("{failure}");
@@ -83,14 +79,18 @@ fn the_bank_simulation_keeps_every_invariant() {
         "stale ring refusals",
         "blocks repaired",
     ];
-    assert_eq!(summary.missing(), of_pipelines, "what never happened was not tested");
+    if is_long() {
+        assert_eq!(summary.missing(), of_pipelines, "what never happened was not tested");
+    }
 }
 
 #[test]
 fn the_pipeline_simulation_keeps_every_invariant() {
     let world = World::Pipeline;
+    // With fewer than 100, some rare faults never occur.
+    let seed_count = short_or_long(6, 100);
     let (summary, failures) =
-        run_while(world, 1, |seed| seed <= PIPELINE_SEEDS, |seed| world.run(seed, Print::Nothing));
+        run_while(world, 1, |seed| seed <= seed_count, |seed| world.run(seed, Print::Nothing));
     println!("{summary}");
     for failure in &failures {
         println!("{failure}");
@@ -113,16 +113,21 @@ fn the_pipeline_simulation_keeps_every_invariant() {
     ];
     let missing: Vec<&str> =
         summary.missing().into_iter().filter(|name| !of_the_bank.contains(name)).collect();
-    assert!(missing.is_empty(), "what never happened was not tested: {missing:?}");
+    assert!(missing.is_empty() || !is_long(), "what never happened was not tested: {missing:?}");
 }
 
 #[test]
 fn garbage_collection_spares_a_named_folder_while_nodes_are_away_in_turn() {
     let world = World::Folders;
-    let (summary, failures) =
-        run_while(world, 1, |seed| seed <= 30, |seed| world.run(seed, Print::Nothing));
+    let (summary, failures) = run_while(
+        world,
+        1,
+        |seed| seed <= short_or_long(4, 30),
+        |seed| world.run(seed, Print::Nothing),
+    );
     assert!(failures.is_empty(), "{}", failures[0]);
-    for happening in ["unused blocks deleted", "silent nodes removed", "offers refused"] {
+    let rare: &[&str] = if is_long() { &["silent nodes removed", "offers refused"] } else { &[] };
+    for &happening in ["unused blocks deleted"].iter().chain(rare) {
         assert!(!summary.missing().contains(&happening), "{summary}");
     }
 }
@@ -140,7 +145,7 @@ const LOST: &[u8] = &[
 #[test]
 fn a_job_finishes_whichever_record_is_lost() {
     let mut failures = Vec::new();
-    for &number in LOST {
+    for &number in LOST.iter().step_by(short_or_long(8, 1) as usize) {
         let outcome = scenarios::one_record_is_lost(1, number, 1);
         let name = proto::catalogue::name(number);
         failures.extend(outcome.failure.map(|failure| format!("{name}: {failure}")));

@@ -81,9 +81,18 @@ fn bugs_about_long_tasks_retries_and_bad_machines_are_found_by_their_stories() {
     }
 }
 
+/// `make test-long` looks for each bug. One of each world shows that the search works.
+#[test]
+fn the_seeds_of_each_world_find_a_planted_bug() {
+    for mistake in [InjectedBug::LyingSync, InjectedBug::EarlyOutcome, InjectedBug::NoStamp] {
+        is_found(mistake, 1);
+    }
+}
+
 macro_rules! found {
     ($($story:ident $mistake:ident $first:literal;)+) => {
         $(#[test]
+        #[ignore = "make test-long"]
         fn $story() {
             is_found(InjectedBug::$mistake, $first);
         })+

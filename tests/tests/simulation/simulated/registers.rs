@@ -10,10 +10,11 @@ const SEEDS: u64 = 200;
 const SPAN: Duration = Duration::from_secs(10);
 
 #[test]
-fn two_hundred_histories_of_registers_are_linearizable() {
+fn histories_of_registers_are_linearizable() {
     let (mut reads, mut writes, mut unknown) = (0, 0, 0);
     let (mut crashes, mut lost, mut deaths) = (0, 0, 0);
-    for seed in 1..=SEEDS {
+    let seed_count = cluster_tests::length::short_or_long(20, SEEDS);
+    for seed in 1..=seed_count {
         let run = run(seed, None, SPAN);
         if let Err(error) = linear::check(&run.history) {
             panic!("seed {seed}: {error}");
@@ -29,7 +30,7 @@ fn two_hundred_histories_of_registers_are_linearizable() {
         "registers: {reads} reads, {writes} writes ({unknown} of unknown outcome), {crashes} \
          crashes, {lost} lost records, {deaths} clients died in the middle"
     );
-    let count = SEEDS as usize;
+    let count = seed_count as usize;
     assert!(reads > 1_000 * count && writes > 1_000 * count, "too little was done");
     assert!(unknown > 0 && crashes > 0 && lost > 0 && deaths > 0, "too little went wrong");
 }
