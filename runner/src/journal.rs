@@ -10,7 +10,7 @@ pub(crate) mod writers;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -24,6 +24,7 @@ use terminal::failure::{Context, Failure};
 pub(crate) use self::history::History;
 use crate::held::{Copies, HeldStreams};
 
+const JOURNALS: &str = "journals";
 const MARK_EXTENSION: &str = "writer";
 const CLAIMS_LOCK: &str = "claims.lock";
 
@@ -124,6 +125,7 @@ impl Journals {
     pub(crate) fn of(folder: &Path, command: &[Vec<u8>]) -> Journals {
         let path = folder_of_all().join(name_of(&node::machine::host_name(), folder, command));
         let linked = link_of(folder, command).and_then(|link| link.read_link().ok());
+        let linked = linked.as_deref().and_then(Path::file_name);
         Journals(linked.map_or(path, |name| folder_of_all().join(name)))
     }
 
@@ -131,7 +133,8 @@ impl Journals {
     pub(crate) fn share(&self, folder: &Path, command: &[Vec<u8>]) {
         if let Some((link, name)) = link_of(folder, command).zip(self.0.file_name()) {
             // It is there already after the first run.
-            _ = std::os::unix::fs::symlink(name, link);
+            _ = fs::create_dir_all(folder_of_links())
+                .and_then(|()| symlink(Path::new("..").join(JOURNALS).join(name), link));
         }
     }
 
@@ -199,7 +202,7 @@ impl Journals {
                     _ = fs::remove_dir(folder);
                 }
             }
-            for link in entries_of(&folder_of_all()).into_iter().filter(|path| !path.exists()) {
+            for link in entries_of(&folder_of_links()).into_iter().filter(|path| !path.exists()) {
                 _ = fs::remove_file(link);
             }
         }
@@ -323,7 +326,7 @@ impl Journal {
 /// living run, whose later jobs share their uploads.
 pub fn jobs_in_use() -> Result<BTreeSet<JobId>, Failure> {
     let mut jobs = BTreeSet::new();
-    for folder in entries_of(&folder_of_all()).into_iter().filter(|path| !path.is_symlink()) {
+    for folder in entries_of(&folder_of_all()) {
         let history = Journals(folder).read()?;
         jobs.extend(history.holding_jobs());
         jobs.extend(history.open_jobs.into_keys().chain(history.jobs_of_living));
@@ -341,11 +344,15 @@ fn link_of(folder: &Path, command: &[Vec<u8>]) -> Option<PathBuf> {
     let found = folder.metadata().ok()?;
     let birth = found.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     let identity = format!("inode {} of {}", found.ino(), birth.unwrap_or_default().as_nanos());
-    Some(folder_of_all().join(name_of(&identity, folder, command)))
+    Some(folder_of_links().join(name_of(&identity, folder, command)))
+}
+
+fn folder_of_links() -> PathBuf {
+    client::private_folder::of_runs().join("shared-folders")
 }
 
 fn folder_of_all() -> PathBuf {
-    client::private_folder::of_runs().join("journals")
+    client::private_folder::of_runs().join(JOURNALS)
 }
 
 fn is_alive(journal: &Path) -> bool {

@@ -12,7 +12,7 @@ use node::private_keys::{has_private_key, is_key_folder};
 use terminal::failure::{Context, Failure};
 
 use crate::named::{Named, Source};
-use crate::paths::{is_hidden, is_of_kernel, is_of_worker, relative, typed_path_of};
+use crate::paths::{is_hidden, is_of_kernel, is_of_worker, relative, typed_path_of, without_dots};
 use crate::patterns::matches_of;
 use crate::sqlite;
 
@@ -150,9 +150,12 @@ impl Selection {
         }
         let Some(real) = real else {
             let matches = if is_word { matches_of(&folder, &named.path) } else { Vec::new() };
-            return matches
-                .into_iter()
-                .try_for_each(|path| self.add_path(&Named { path, source: Source::Word }, hidden));
+            for path in matches {
+                self.add_path(&Named { path: path.clone(), source: Source::Word }, hidden)?;
+                // No task looks for a match by its name, so none would miss it.
+                self.note_unnamed(&without_dots(&folder.join(path)), |_| true);
+            }
+            return Ok(());
         };
         if is_word && folder.starts_with(&real) {
             let lacks_rest = !self.walked.contains(&real) && !self.is_included(&real);

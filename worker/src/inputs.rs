@@ -72,8 +72,7 @@ use crate::logic::job::JobSpec;
 use crate::runtime::{Cancel, remove_folder};
 use crate::spawn::{OWNER, TaskUser};
 
-/// The folder of materialised inputs, in the data folder.
-pub(crate) const FOLDER: &str = "inputs";
+pub(crate) use self::mounted::FOLDER;
 
 /// How long a job's inputs stay after its last task here (estimated: longer than the gap between
 /// two dispatches of a job, shorter than an acceptable wait for disk space).

@@ -32,6 +32,9 @@ const MOUNT: &str = "mount";
 /// The folder under which images are mounted.
 const TREES: &str = "trees";
 
+/// The folder of materialised inputs, in the data folder.
+pub(crate) const FOLDER: &str = "inputs";
+
 /// The number of inputs that are never mounted as an image. All others have higher ones.
 pub(super) const NO_IMAGE: u64 = 0;
 
@@ -57,7 +60,7 @@ pub fn clean(data: &Path) -> Vec<MountingError> {
     if let Ok(data) = data.canonicalize() {
         mount::clean_overlays(&data.join(TASKS));
     }
-    super::read_only::unbind(&data.join(super::FOLDER), 2);
+    super::read_only::unbind(&data.join(FOLDER), 2);
     mount::clean_trees(&data.join(TREES));
     let connections = [IMAGES, MOUNT].map(|name| data.join(name));
     connections.iter().filter_map(|at| mount::clean(at).err()).collect()

@@ -563,7 +563,7 @@ fn an_interrupted_wait_says_that_the_job_continues() {
     BufReader::new(stdout).read_line(&mut job).expect("it says UTF-8");
     let job = job.trim();
     let expected = format!(
-        "note: job {job} continues; wait again: remuda wait {job}; cancel it: remuda cancel {job}\n"
+        "note: [continues] job {job} continues; wait again: remuda wait {job}; cancel it: remuda cancel {job}\n"
     );
     assert_eq!(submit.interrupt(), (ExitStatus::from_raw(Signal::INT.as_raw()), expected.clone()));
     assert_ne!(cluster.job(job)["state"], "cancelled");

@@ -64,7 +64,7 @@ fn only_what_is_meant_travels() {
     prints(
         "auto",
         r#"mkdir venv .git ../elsewhere; touch venv/pyvenv.cfg .env .named plain; export A=a B=b
-        echo '-----BEGIN OPENSSH PRIVATE KEY-----' >id; f() { g; }; g() { echo $A$(env | grep ^B=); }; export -f f g
+        printf -- '-----BEGIN OPENSSH PRIVATE KEY-----\n%064d\n' 0 >id; f() { g; }; g() { echo $A$(env | grep ^B=); }; export -f f g
         run --env A 'ls -A | xargs; f; : id' ::: .named 2>../said; grep -c 'members can read.*; hidden' ../said
         run 'd=.; touch ${d}hidden' ::: .wanted; test -e .wanted -a ! -e .hidden
         mkdir p; touch p/.in; run ls ::: p 2>&1 | grep -c "p/.in. (needs"
@@ -321,7 +321,7 @@ fn a_path_behind_any_cd_and_a_pattern_of_hidden_files_bring_their_files() {
         done | xargs
         run 'cd $(dirname {}); cat ../ref' ::: ../data/s/x; run 'cd {}; cat ../ref' ::: $TOP/data/s
         run 'cd in && cd deep && cd ../.. && ls {}' ::: in/x 2>&1 | grep -v sending
-        run 'cat .env*; echo "{}" | grep ".*"; ls -A | grep -c other || :' ::: 4"#,
+        run --include '.env*' 'cat .env*; echo "{}" | grep ".*"; ls -A | grep -c other || :' ::: 4"#,
         "1 1 1 1\n2\n2\nin/x\n3\n4\n0\n",
     );
 }
@@ -359,7 +359,7 @@ print(*(row[0] for row in rows)); sys.stdout.flush()
 it.close() if sys.argv[1] == "close" else os._exit(0)' >sql
         rows() { python3 sql close $1 'select * from t'; }
         for db in db .db ../db; do python3 sql close $db 'pragma journal_mode=wal; create table t(a)'; done >../out
-        for db in db .db; do run python3 sql stop $db 'insert into t values({})' ::: 1 >../out; done; rows .db
+        for db in db .db; do run --include $db python3 sql stop $db 'insert into t values({})' ::: 1 >../out; done; rows .db
         add() { run "$@" python3 sql close db 'insert into t values({})' ::: 2 >../out; }
         add 2>../said || grep -c 'would damage' ../said; mv db-wal ../moved; add --resume; rows db
         run 'python3 sql {1} db "insert into t values({2})"; :' ::: close stop :::+ 3 4 >../out || rows db | wc -w

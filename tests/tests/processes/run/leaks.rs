@@ -18,7 +18,7 @@ fn a_word_of_a_command_sends_no_hidden_file() {
     prints(
         r#"mkdir site; echo MARKtop >.env; echo MARKsite >site/.env; echo MARKitem >.item; echo .env >site/a
         run grep -lF .env {} ::: site/a; run 'echo site/.env .e* >/dev/null; ls {}' ::: site; stored
-        run 'cat .env {}' ::: site/a || echo $?
+        run 'cat .env {}' ::: site/a >&2 || echo $?
         run cat ::: .item; run --include .env 'cat .env; : {}' ::: 1"#,
         "site/a\na\n\n1\nMARKitem\nMARKtop\n",
     );

@@ -129,7 +129,7 @@ fn the_index_counts_through_all_jobs_of_a_run_and_stays_after_a_resume() {
 fn a_low_limit_of_open_files_gives_fewer_slots_and_loses_no_task() {
     prints(
         r#"ulimit -n 256; seq 60 | run -j0 'sleep 0.2; echo' 2>said | wc -l; cut -d, -f1 said"#,
-        "60\nnote: only 13 tasks run at once instead of 250\n",
+        "60\nnote: [fewer_slots] only 13 tasks run at once instead of 250\n",
     );
 }
 
@@ -209,11 +209,11 @@ fn tasks_stay_in_the_folder_of_their_run() {
 }
 
 #[test]
-fn a_run_outlasts_a_stall_of_its_master() {
+fn a_run_outlasts_a_stall_of_its_servers() {
     prints(
         r#"remuda run -j1 'echo {} >>ran; until test -e go; do sleep 0.2; done' ::: a b 2>said & await test -e ran
-        master=$(remuda dev status --dir $(find $TOP/state -name dev.toml -printf %h) | awk '/^master/ { print $2 }')
-        kill -STOP $master; sleep 35; kill -CONT $master; touch go; wait $!; xargs <ran"#,
+        servers=$(pgrep -P $! -f -- --own-servers)
+        kill -STOP $servers; sleep 35; kill -CONT $servers; touch go; wait $!; xargs <ran"#,
         "a b\n",
     );
 }

@@ -198,7 +198,7 @@ fn a_command_that_reads_an_unsent_variable_does_not_run() {
           refused python3 a.py ::: 1; refused show ::: 1; refused ::: 'echo $SUFFIX'; refused sh ::: inner
           refused sh code/start.sh ::: 1; refused python3 -m b ::: 1; refused --dry-run sh outer ::: 1; } | wc -l
         run --env SUFFIX 'sort {} >{}$SUFFIX' ::: a; cat a a.sorted | xargs
-        run 'SUFFIX={} sh outer' ::: own; run echo '$SUFFIX' ::: text; run wc -l ::: inner
+        run 'SUFFIX={} sh outer' ::: own; run -q echo '$SUFFIX' ::: text; run wc -l ::: inner
         run sh sets.sh ::: 1; env -u SUFFIX remuda run $WHERE sh outer ::: 1"#,
         "10\nb a a b\nown\n$SUFFIX text\n1 inner\nset\nnone\n",
     );
@@ -214,8 +214,8 @@ fn a_note_names_the_hidden_files_that_a_scripts_copy_would_lack_but_no_link_on_t
         notes sh copy ::: s1; notes sh list ::: s1; ln -s ../far link; notes cat ::: link/a
         rm link; notes 'tar c d*/ >{}' ::: a.tar; notes 'tar xf {} -C . && cp -r d/s1 .' ::: a.tar | grep -c env || :
         notes 'tar c . | wc -c; : {}' ::: a | grep -o '\.env'"#,
-        "note: not sent: \"./d/s1/.zarray\" (needs --include)\nnone\nnone\n\
-         note: not sent: \"./d/s1/.zarray\" (needs --include)\n0\n.env\n",
+        "note: [upload] not sent: \"./d/s1/.zarray\" (needs --include)\nnone\nnone\n\
+         note: [upload] not sent: \"./d/s1/.zarray\" (needs --include)\n0\n.env\n",
     );
 }
 
