@@ -56,6 +56,9 @@ pub enum MasterError {
     /// The configuration for a copy leads to an existing cluster.
     #[error("a copy is a new cluster: remove `cluster` and `masters` from its configuration")]
     CopyNamesCluster,
+    /// A master of the cluster that is to be restored answers at this address.
+    #[error("the original's master at {0} still answers: stop it for good, or restore with --copy")]
+    OriginalRuns(String),
     /// The master was stopped before it had joined.
     #[error("stopped before any master answered")]
     Stopped,

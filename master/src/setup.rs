@@ -13,7 +13,7 @@ use node::keys::{self, Credentials, KeyFile, KeyPair};
 use node::logic::network::{Link, NetworkEffect, NetworkEvent};
 use node::network::Network;
 use node::stop::Stop;
-use proto::access::{PublicKey, with_key, without_key};
+use proto::access::{PublicKey, key_of, with_key, without_key};
 use proto::ids::{ClusterId, LogIndex, NodeId};
 use proto::status::Role;
 use proto::time::Duration;
@@ -173,6 +173,11 @@ pub fn restore(
     let cluster = if is_copy { ClusterId::from_random(bits()?) } else { backup.cluster };
     let mut state = Cluster::restore(&backup.state).map_err(|it| MasterError::Backup(it.0))?;
     let mut first = FirstMaster::open(&config.node)?;
+    if !is_copy
+        && let Some(address) = find_living_master(&state, cluster, &first.folder, key.as_ref())?
+    {
+        return Err(MasterError::OriginalRuns(without_key(&address).to_owned()));
+    }
     let mut master = None;
     if state.access.index() > LogIndex(0) {
         let key = key.filter(|_| !is_copy).map_or_else(new_key, Ok)?;
@@ -191,6 +196,44 @@ pub fn restore(
     let address = first.address.clone();
     first.bootstrap(cluster, (index, LogTime(backup.log_time_us)), &state)?;
     Ok(Restored { cluster, address })
+}
+
+/// Returns the address of a master of a backup's state that still answers.
+fn find_living_master(
+    state: &Cluster,
+    cluster: ClusterId,
+    folder: &DataFolder,
+    key: Option<&KeyPair>,
+) -> Result<Option<String>, MasterError> {
+    let nodes = state.nodes.nodes.values().map(|node| &node.registration);
+    let masters = nodes.filter(|node| node.role == Role::Master);
+    let masters = Vec::from_iter(masters.map(|master| master.address.clone()));
+    let mut credentials = None;
+    if masters.iter().any(|address| key_of(address).is_some()) {
+        let key = key.cloned().map_or_else(new_key, Ok)?;
+        credentials = Some(Credentials { key, masters: masters.clone(), file: None });
+    }
+    let is_closed = credentials.is_some();
+    let clock = Clock::start();
+    let identity = daemon::identity(folder, Role::Client, String::new());
+    let network = Network::client(identity, clock).map_err(DaemonError::Network)?;
+    let mut network = network.with_credentials(credentials);
+    for (address, link) in masters.iter().zip(0..) {
+        network.perform(NetworkEffect::Open { link: Link(link), address: address.clone() });
+    }
+    let until = clock.now() + DISCOVERY;
+    let mut living = None;
+    while living.is_none() && clock.now() < until {
+        network.poll(Some(until), &mut |event| match event {
+            NetworkEvent::Connected { link, cluster: found, .. } if found == cluster => {
+                living = Some(link)
+            }
+            // Only the holder of that master's key gets as far as a refusal.
+            NetworkEvent::Refused { link, .. } if is_closed => living = Some(link),
+            _ => {}
+        });
+    }
+    Ok(living.map(|link| masters[link.0 as usize].clone()))
 }
 
 /// Initializes a data folder for a master that only shows the names and jobs of a backup. It is open to

@@ -20,6 +20,6 @@ pub use self::dated::{Choice, Dated};
 pub use self::files::Tally;
 pub use self::place::Address;
 pub use self::reading::BlockReader;
-pub use self::state::{SavedState, Written};
+pub use self::state::{Condition, SavedState, Written};
 pub use self::steps::{FileOptions, Progress, Saved, refill};
 pub use crate::patience::interrupt;

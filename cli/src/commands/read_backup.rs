@@ -15,7 +15,7 @@ use remuda::blocking::Cluster;
 use terminal::connect::{OrFail, use_only};
 use terminal::failure::{Context, Failure};
 use terminal::output::{self, human::Table};
-use transfer::backup::{BlockReader, Choice, SavedState};
+use transfer::backup::{Choice, Condition, SavedState};
 
 use super::backup::address;
 use crate::flags::{BackupPlace, Command, Flags};
@@ -34,7 +34,7 @@ pub(super) fn run(
     }
     let flags = parse(words)?;
     let (backup, _) = saved.read(choice)?;
-    let blocks = Arc::new(BlockReader::open(&saved)?);
+    let blocks = Arc::new(saved.block_reader()?);
     let result = with_master(&backup, |address| {
         let mut client = Client::connect(vec![address.clone()]).or_fail()?;
         client.read_blocks_from(blocks.clone());
@@ -50,11 +50,12 @@ fn list(saved: &SavedState<'_>, place: &Path) -> Result<(), Failure> {
         return Err(Failure::usage(format!("{} holds no backup", place.display())));
     }
     let mut table = Table::new(&["backup", "taken", "state"]);
-    for backup in backups {
-        let state = match backup.is_whole {
-            _ if backup.is_damaged => "damaged",
-            true => "whole",
-            false => "partial",
+    for (backup, condition) in backups {
+        let state = match condition {
+            Condition::Whole => "whole",
+            Condition::Partial => "partial",
+            Condition::Damaged => "damaged",
+            Condition::WithoutFiles => "no files",
         };
         table.row(vec![backup.number.to_string(), backup.date(), state.to_owned()]);
     }

@@ -55,6 +55,11 @@ pub fn resolve(mut addresses: Vec<String>) -> io::Result<(Vec<String>, Option<Cr
         config_folder().and_then(|folder| joined_clusters(&folder).into_iter().find(knows))
     };
     let credentials = match found {
+        // A restored master has the key of the original. So the file's masters must not stand in for an
+        // address that the file lacks, and the file must not learn that address.
+        Some(found) if is_elsewhere(&found, &addresses) => {
+            Credentials { masters: Vec::new(), file: None, ..found }.preferring(&addresses)
+        }
         Some(found) => found.preferring(&addresses),
         None if is_of_this_task(&addresses) => return Err(io::Error::other(NO_ACCESS)),
         // With some key, the client at least hears that it needs an invitation.
@@ -64,6 +69,12 @@ pub fn resolve(mut addresses: Vec<String>) -> io::Result<(Vec<String>, Option<Cr
         None => return Ok((addresses, None)),
     };
     Ok((credentials.masters.clone(), Some(credentials)))
+}
+
+/// Returns true if the given addresses name a master by its key, and `known` has none of them.
+fn is_elsewhere(known: &Credentials, given: &[String]) -> bool {
+    given.iter().any(|address| key_of(address).is_some())
+        && !given.iter().any(|address| known.masters.contains(&known.complete(address)))
 }
 
 fn variable(name: &str) -> Option<String> {

@@ -3,9 +3,11 @@
 //! A pack has [`MAGIC`], the bytes of its blocks, the list of its [`Entry`]s, and the length of that
 //! list. An index repeats the lists of some packs, so that nobody has to read those. A pack without
 //! one is read instead. A *draft* is the index of one pack of a backup that has not ended. The name of
-//! either is its digest.
+//! either is its digest. An empty file with `.damaged` behind a pack's name makes later commands verify
+//! that pack before they trust it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use proto::digest::{Digest, verify};
 use proto::ids::BlockId;
@@ -20,6 +22,7 @@ const MAGIC: &[u8] = b"RmdPack\x01";
 const PACK: &str = "pack";
 const INDEX: &str = "index";
 const DRAFT: &str = "draft";
+const MARK: &str = "pack.damaged";
 
 /// The size at which a pack is closed. A refill reads a whole pack for one block.
 const PACK_BYTES: usize = 16 << 20;
@@ -54,7 +57,7 @@ pub(super) struct Pack {
 pub(super) struct Location {
     /// The open pack is past the end.
     pub(super) pack: u32,
-    entry: u32,
+    pub(super) entry: u32,
     /// True if the new backup needs the block. During pruning, it is true if any kept backup does.
     pub(super) is_needed: bool,
 }
@@ -72,13 +75,15 @@ pub(super) type NewFile = (String, Vec<u8>);
 /// The packs in one place.
 pub(super) struct Archive {
     pub(super) place: Place,
-    /// The names of all packs, indexes and drafts, and of unfinished ones.
+    /// The names of all packs, indexes, drafts and marks, and of unfinished ones.
     pub(super) names: BTreeSet<String>,
     pub(super) packs: Vec<Pack>,
     pub(super) blocks: BTreeMap<BlockId, Location>,
     open: OpenPack,
     /// The packs that are cut off or damaged, as far as they were looked at.
     pub(super) damaged: BTreeSet<String>,
+    /// The intact blocks of those packs. A new backup does not count on them.
+    salvageable: BTreeSet<BlockId>,
 }
 
 impl Archive {
@@ -99,18 +104,17 @@ impl Archive {
             blocks: BTreeMap::new(),
             open: OpenPack::default(),
             damaged: BTreeSet::new(),
+            salvageable: BTreeSet::new(),
         };
         let mut verified = BTreeSet::new();
         for (name, &length) in lengths.iter().filter(|(name, _)| ending(name) == Some(PACK)) {
             let unlisted = || Pack { name: name.clone(), length, ..Pack::default() };
             let pack = listed.remove(name).unwrap_or_else(unlisted);
             let position = archive.packs.len();
-            if pack.length != length {
-                archive.damaged.insert(name.clone());
-            }
+            let is_suspect = pack.length != length || lengths.contains_key(&mark_of(name));
             // A refill still takes the intact blocks of a damaged pack.
             archive.packs.push(pack);
-            if verifies || archive.packs[position].entries.is_empty() {
+            if verifies || is_suspect || archive.packs[position].entries.is_empty() {
                 archive.verify(position)?;
                 verified.insert(position);
             }
@@ -133,10 +137,27 @@ impl Archive {
         if pack.entries.is_empty() {
             pack.entries = own_list;
         }
-        if !has_own_list || pack.intact_blocks(&bytes).count() < pack.entries.len() {
+        let intact = Vec::from_iter(pack.intact_blocks(&bytes).map(|(entry, _)| entry.block));
+        if !has_own_list || bytes.len() as u64 != pack.length || intact.len() < pack.entries.len() {
             self.damaged.insert(pack.name.clone());
+            self.salvageable.extend(intact);
         }
         Ok(())
+    }
+
+    /// Records the damaged packs that stay.
+    pub(super) fn mark_damaged(&self) -> Result<()> {
+        for name in self.damaged.intersection(&self.names) {
+            if !self.names.contains(&mark_of(name)) {
+                self.place.put(&mark_of(name), Vec::new())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if a block can be read, as far as the packs were looked at.
+    pub(super) fn is_readable(&self, block: BlockId) -> bool {
+        self.blocks.contains_key(&block) || self.salvageable.contains(&block)
     }
 
     /// Fills `blocks`. Returns the positions of the packs that share a block with another.
@@ -304,6 +325,17 @@ impl Pack {
         all.filter(|(entry, content)| verify(entry.kind, entry.block, content).is_ok())
     }
 
+    /// Returns the place of each block in the pack's bytes.
+    pub(super) fn ranges(&self) -> Vec<Range<u64>> {
+        let mut end = MAGIC.len() as u64;
+        let range = |entry: &Entry| {
+            let start = end;
+            end += u64::from(entry.length);
+            start..end
+        };
+        self.entries.iter().map(range).collect()
+    }
+
     fn replica_count(&self) -> u64 {
         self.entries.iter().map(|entry| u64::from(entry.replica_count)).sum()
     }
@@ -330,6 +362,10 @@ fn read_indexes(place: &Place, lengths: &BTreeMap<String, u64>) -> Result<BTreeM
     Ok(listed)
 }
 
+pub(super) fn mark_of(pack: &str) -> String {
+    format!("{pack}.damaged")
+}
+
 fn blocks_of(entries: &[Entry]) -> impl Iterator<Item = BlockId> {
     entries.iter().map(|entry| entry.block)
 }
@@ -347,10 +383,11 @@ fn name_of(bytes: &[u8], ending: &str) -> String {
 /// Returns the ending of a file of the archive, also of an unfinished one.
 fn ending(name: &str) -> Option<&str> {
     let (stem, ending) = name.split_once('.')?;
-    let is_own = matches!(
-        ending.split('.').collect::<Vec<_>>()[..],
-        [PACK | INDEX | DRAFT] | [PACK | INDEX | DRAFT, _, "new"]
-    );
+    let is_own = ending == MARK
+        || matches!(
+            ending.split('.').collect::<Vec<_>>()[..],
+            [PACK | INDEX | DRAFT] | [PACK | INDEX | DRAFT, _, "new"]
+        );
     (is_own && stem.len() == 32 && stem.bytes().all(|byte| byte.is_ascii_hexdigit()))
         .then_some(ending)
 }

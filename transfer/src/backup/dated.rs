@@ -1,9 +1,9 @@
 //! The dated backups of one place, and the rule for how many stay.
 //!
 //! Each is one file below `blocks/`, named `NUMBER-SECONDS-INDEX.whole` or `.partial`. It has [`MAGIC`], its
-//! [`Content`] and their digest. The rule is an empty file `COUNT.keep`, and another one, with `.damaged` behind a
-//! backup's name, is the finding of a verification. A place that keeps one backup has
-//! none of these files, except after a partial backup.
+//! [`Content`] and their digest. The rule is an empty file `COUNT.keep`. A place that keeps one backup has
+//! none of these files, except after a partial backup. Release 0.5.0 recorded damage as an empty file with
+//! `.damaged` behind a backup's name.
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,7 +18,7 @@ use remuda::remote::error::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::archive::Archive;
-use super::place::Place;
+use super::place::{HasTurn, Place};
 use super::vault::Files;
 
 /// Uploads leave out files that begin like a state, because those hold secrets.
@@ -34,7 +34,7 @@ pub struct Dated {
     index: LogIndex,
     /// False if it lacks some data that the cluster missed at that time.
     pub is_whole: bool,
-    /// True if the last verification has found damage in a file that it needs.
+    /// True if a file that it needs is gone, or known to be damaged.
     pub is_damaged: bool,
     /// False for the newest whole backup, if that has only the place's `state`.
     pub(super) is_stored: bool,
@@ -88,6 +88,10 @@ impl Dated {
         format!("{}.damaged", self.name())
     }
 
+    pub(super) fn is_name(name: &str) -> bool {
+        Dated::of_name(name).is_some()
+    }
+
     fn of_name(name: &str) -> Option<Dated> {
         let (stem, ending) = name.split_once('.')?;
         let mut numbers = stem.split('-').map_while(|text| text.parse().ok());
@@ -116,10 +120,10 @@ impl Dated {
         Ok(place.get(&self.name())?.and_then(decode))
     }
 
-    fn write(&self, place: &Place, content: &Content) -> Result<()> {
+    fn write(&self, place: &Place, content: &Content, has_turn: HasTurn<'_>) -> Result<()> {
         let mut bytes = postcard::to_extend(content, MAGIC.to_vec())?;
         bytes.extend(digest_of(&bytes));
-        place.put(&self.name(), bytes)
+        place.put_in_turn(&self.name(), bytes, has_turn)
     }
 }
 
@@ -140,18 +144,12 @@ pub(super) struct Catalogue {
     pub(super) backups: Vec<Dated>,
     /// The counts of the rule files. A kill may leave two.
     rules: Vec<u32>,
-    /// The files that a kill has left half written.
-    unfinished: Vec<String>,
 }
 
 impl Catalogue {
     /// `newest` is the place's `state`.
     pub(super) fn read(place: &Place, newest: Option<&Backup>) -> Result<Catalogue> {
         let names = Vec::from_iter(place.list()?.into_keys());
-        let is_unfinished = |name: &&String| {
-            let own = name.strip_suffix(".new").and_then(|rest| rest.rsplit_once('.'));
-            own.is_some_and(|(own, _)| Dated::of_name(own).is_some())
-        };
         let mut catalogue = Catalogue {
             place: place.clone(),
             backups: names.iter().filter_map(|name| Dated::of_name(name)).collect(),
@@ -159,7 +157,6 @@ impl Catalogue {
                 .iter()
                 .filter_map(|name| name.strip_suffix(".keep")?.parse().ok())
                 .collect(),
-            unfinished: names.iter().filter(is_unfinished).cloned().collect(),
         };
         catalogue.backups.sort();
         for dated in &mut catalogue.backups {
@@ -184,20 +181,24 @@ impl Catalogue {
         })
     }
 
-    /// Marks the backups whose own file is damaged, or whose blocks a verified archive lacks. Returns the first.
-    pub(super) fn mark_damaged(&mut self, archive: &Archive) -> Result<Option<Dated>> {
-        for dated in self.backups.iter_mut().filter(|dated| dated.is_stored) {
-            let is_intact = dated.read(&self.place)?.is_some_and(|content| {
-                content.blocks.iter().all(|block| archive.blocks.contains_key(block))
-            });
-            if !is_intact {
-                self.place.put(&dated.damage_mark(), Vec::new())?;
-            } else if dated.is_damaged {
-                self.place.remove(&dated.damage_mark())?;
-            }
-            dated.is_damaged = !is_intact;
+    /// Forgets the recorded damage. The caller has verified the archive, which thus knows better.
+    pub(super) fn remove_marks(&mut self) -> Result<()> {
+        for dated in self.backups.iter_mut().filter(|dated| dated.is_damaged) {
+            self.place.remove(&dated.damage_mark())?;
+            dated.is_damaged = false;
         }
-        Ok(self.backups.iter().copied().find(|dated| dated.is_damaged))
+        Ok(())
+    }
+
+    /// Finds the backups whose own file is damaged, or whose blocks the archive lacks.
+    pub(super) fn find_damage(&mut self, archive: &Archive) -> Result<()> {
+        for dated in self.backups.iter_mut().filter(|dated| dated.is_stored) {
+            let content = dated.read(&self.place)?;
+            dated.is_damaged |= content.is_none_or(|content| {
+                content.blocks.iter().any(|block| !archive.is_readable(*block))
+            });
+        }
+        Ok(())
     }
 
     /// Returns how many whole backups stay.
@@ -230,25 +231,32 @@ impl Catalogue {
     }
 
     /// Gives the newest backup its file, unless it has one.
-    pub(super) fn store_newest(&mut self, content: impl FnOnce() -> Content) -> Result<()> {
+    pub(super) fn store_newest(
+        &mut self,
+        content: impl FnOnce() -> Result<Content>,
+        has_turn: HasTurn<'_>,
+    ) -> Result<()> {
         if let Some(newest) = self.backups.last_mut().filter(|newest| !newest.is_stored) {
-            newest.write(&self.place, &content())?;
+            newest.write(&self.place, &content()?, has_turn)?;
             newest.is_stored = true;
         }
         Ok(())
     }
 
     /// Deletes the backups that the newest one displaces. A partial one displaces only other partial ones.
+    /// Damaged ones stay only if there is room beside the good ones.
     pub(super) fn trim(&mut self) -> Result<()> {
         let Some(newest) = self.backups.pop() else { return Ok(()) };
         let room = if newest.is_whole { self.kept_count() as usize - 1 } else { usize::MAX };
         let whole = self.backups.iter().copied().filter(|dated| dated.is_whole);
-        let mut kept = Vec::from_iter(whole.rev().take(room));
-        kept.reverse();
+        let mut kept = Vec::from_iter(whole.rev());
+        kept.sort_by_key(|dated| dated.is_damaged);
+        kept.truncate(room);
+        kept.sort();
         let displaced =
             self.backups.iter().filter(|dated| dated.is_stored && !kept.contains(dated));
         let marks = displaced.clone().filter(|dated| dated.is_damaged).map(Dated::damage_mark);
-        for name in marks.chain(displaced.map(Dated::name)).chain(self.unfinished.drain(..)) {
+        for name in marks.chain(displaced.map(Dated::name)) {
             self.place.remove(&name)?;
         }
         self.backups = kept;
@@ -268,7 +276,6 @@ mod tests {
             place: Place::Folder("unused".into()),
             backups: names.map(|name| Dated::of_name(name).unwrap()).into(),
             rules: Vec::new(),
-            unfinished: Vec::new(),
         };
         for (text, number) in [
             ("1970-01-01", Some(2)),

@@ -1,17 +1,17 @@
 //! Deletes the blocks that no kept backup needs. A needed block is in a durable pack at every moment.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
+use client::Client;
 use proto::ids::BlockId;
-use remuda::remote::error::{Result, fail};
+use remuda::remote::error::Result;
 
-use super::archive::{Archive, Pack};
+use super::archive::{Archive, Entry, Pack, mark_of};
+use super::place::{HasTurn, check_turn};
 
 /// Packs are rewritten until the dead bytes are at most the needed ones divided by this.
 const NEEDED_PER_DEAD_BYTE: u64 = 5;
-
-/// Returns false once another backup may have got the lock, and may rely on any pack.
-pub(super) type HasTurn<'a> = &'a dyn Fn() -> bool;
 
 impl Archive {
     /// Deletes the packs of interrupted backups of which the new one needs nothing. They may fill the disk.
@@ -30,7 +30,13 @@ impl Archive {
 
     /// The blocks of all kept backups must be marked as needed, and the new state must be durable.
     /// If some needed blocks are missing, a damaged pack may have their last copies.
-    pub(super) fn prune(&mut self, lacks_blocks: bool, has_turn: HasTurn<'_>) -> Result<()> {
+    /// A needed block that proves damaged is copied again from the cluster.
+    pub(super) fn prune(
+        &mut self,
+        client: &Client,
+        lacks_blocks: bool,
+        has_turn: HasTurn<'_>,
+    ) -> Result<()> {
         self.index_needed()?;
         // This makes room for the new packs.
         self.delete_unneeded(lacks_blocks, has_turn)?;
@@ -38,16 +44,24 @@ impl Archive {
         for position in self.packs_to_rewrite() {
             let pack = self.packs[position].clone();
             let bytes = self.place.get(&pack.name)?.unwrap_or_default();
-            let mut blocks = Vec::from_iter(pack.intact_blocks(&bytes));
-            blocks.retain(|(entry, _)| self.is_needed_from(position, entry.block));
+            let intact = BTreeMap::from_iter(
+                pack.intact_blocks(&bytes).map(|(entry, content)| (entry.block, content)),
+            );
+            let with_content = |entry: &Entry| {
+                let content = match intact.get(&entry.block) {
+                    Some(content) => Cow::Borrowed(*content),
+                    None => Cow::Owned(fetch_again(client, entry)?),
+                };
+                Some((*entry, content))
+            };
             let needed =
                 pack.entries.iter().filter(|entry| self.is_needed_from(position, entry.block));
-            if blocks.len() < needed.count() {
+            let Some(blocks) = needed.map(with_content).collect::<Option<Vec<_>>>() else {
                 self.damaged.insert(pack.name);
                 continue;
-            }
+            };
             for (entry, content) in blocks {
-                if self.add(entry, content) {
+                if self.add(entry, &content) {
                     self.replace(&mut emptied, has_turn)?;
                 }
             }
@@ -104,6 +118,9 @@ impl Archive {
             if needed.is_some() || keeps_damaged && self.damaged.contains(&pack.name) {
                 kept.insert(pack.name.clone());
                 kept.extend(pack.index.clone());
+                if self.damaged.contains(&pack.name) {
+                    kept.insert(mark_of(&pack.name));
+                }
             }
         }
         let unneeded = Vec::from_iter(self.names.difference(&kept).cloned());
@@ -111,9 +128,19 @@ impl Archive {
     }
 
     fn delete(&mut self, name: &str, has_turn: HasTurn<'_>) -> Result<()> {
-        if !has_turn() {
-            fail!("it was interrupted, or has lost its lock");
-        }
+        check_turn(has_turn)?;
         self.remove(name)
     }
+
+    /// Returns a damaged pack that a kept backup counts on.
+    pub(super) fn unrepaired(&self) -> Option<&str> {
+        let needed =
+            self.needed_blocks().filter_map(|(_, location)| self.packs.get(location.pack as usize));
+        needed.map(|pack| pack.name.as_str()).find(|name| self.damaged.contains(*name))
+    }
+}
+
+fn fetch_again(client: &Client, entry: &Entry) -> Option<Vec<u8>> {
+    let pending = client.begin_block(entry.block, Some(entry.kind), Some(entry.length.into()));
+    Some(pending.wait().ok()?.ok()?.to_vec())
 }

@@ -1,81 +1,138 @@
 //! Reads single blocks of a backup, without a cluster.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use client::internal::BlockSource;
 use client::logic::check::{BlockStore, Checkup, Replicas, check};
 use client::logic::transfer::SourceBlock;
+use proto::digest::verify;
 use proto::ids::{BlockId, NodeId};
 use proto::keepers::Keepers;
 use remuda::remote::error::{Error, Result};
 
 use super::archive::Archive;
-use super::state::SavedState;
+use super::place::{Place, read_part, read_range};
 
-/// The bytes of the packs that stay in memory. The files of one folder may be from many nights.
-const CACHE_BYTES: u64 = 256 << 20;
-
-/// The intact blocks of the packs that were read last, with their positions. The newest is last.
+/// What earlier reads have found out.
 #[derive(Default)]
-struct Cache(VecDeque<(usize, BTreeMap<BlockId, Vec<u8>>)>);
+struct Cache {
+    /// The places of the blocks in each pack, by the pack's position.
+    ranges: BTreeMap<usize, Vec<Range<u64>>>,
+    downloads: Downloads,
+}
 
 impl Cache {
     fn read(&mut self, archive: &Archive, block: BlockId) -> Result<Option<Vec<u8>>> {
-        let located = archive.blocks.get(&block).map(|location| location.pack as usize);
+        let located = archive.blocks.get(&block).map(|it| (it.pack as usize, it.entry as usize));
         // A damaged pack may still have it.
-        let others = (0..archive.packs.len())
-            .filter(|position| archive.packs[*position].entries.iter().any(|it| it.block == block));
-        for position in located.into_iter().chain(others) {
-            if let Some(content) = self.pack(archive, position)?.get(&block) {
-                return Ok(Some(content.clone()));
+        let others = archive.packs.iter().enumerate().filter_map(|(position, pack)| {
+            Some((position, pack.entries.iter().position(|entry| entry.block == block)?))
+        });
+        for (position, entry) in located.into_iter().chain(others) {
+            let pack = &archive.packs[position];
+            let range = &self.ranges.entry(position).or_insert_with(|| pack.ranges())[entry];
+            let content = match &archive.place {
+                Place::Folder(folder) => read_part(folder, &pack.name, range)?,
+                Place::S3(_) => self.downloads.read(&archive.place, &pack.name, range)?,
+            };
+            let kind = pack.entries[entry].kind;
+            if content.as_ref().is_some_and(|content| verify(kind, block, content).is_ok()) {
+                return Ok(content);
             }
         }
         Ok(None)
     }
+}
 
-    fn pack(&mut self, archive: &Archive, position: usize) -> Result<&BTreeMap<BlockId, Vec<u8>>> {
-        let cached = self.0.iter().rposition(|(known, _)| *known == position);
-        if let Some(cached) = cached.and_then(|cached| self.0.remove(cached)) {
-            self.0.push_back(cached);
-        } else {
-            while self.0.iter().map(|(known, _)| archive.packs[*known].length).sum::<u64>()
-                > CACHE_BYTES
-            {
-                self.0.pop_front();
+/// Packs from S3, which can only be decrypted as a whole. They wait in a file without a name, because the
+/// files of one folder may be from more nights than memory holds.
+#[derive(Default)]
+struct Downloads {
+    file: Option<File>,
+    /// The place of each pack in that file.
+    packs: BTreeMap<String, Range<u64>>,
+}
+
+impl Downloads {
+    fn read(&mut self, place: &Place, name: &str, part: &Range<u64>) -> Result<Option<Vec<u8>>> {
+        let file = match &self.file {
+            Some(file) => file,
+            None => &*self.file.insert(tempfile::tempfile()?),
+        };
+        if !self.packs.contains_key(name) {
+            let bytes = place.get(name)?.unwrap_or_default();
+            let disk = rustix::fs::fstatvfs(file).map_err(std::io::Error::from)?;
+            // It leaves half of the free space to others.
+            if file.metadata()?.len() > disk.f_bavail.saturating_mul(disk.f_frsize) {
+                file.set_len(0)?;
+                self.packs.clear();
             }
-            let pack = &archive.packs[position];
-            let bytes = archive.place.get(&pack.name)?.unwrap_or_default();
-            let blocks =
-                pack.intact_blocks(&bytes).map(|(entry, content)| (entry.block, content.to_vec()));
-            self.0.push_back((position, blocks.collect()));
+            let start = file.metadata()?.len();
+            file.write_all_at(&bytes, start)?;
+            self.packs.insert(name.to_owned(), start..start + bytes.len() as u64);
         }
-        Ok(&self.0[self.0.len() - 1].1)
+        let pack = &self.packs[name];
+        if pack.start + part.end > pack.end {
+            return Ok(None);
+        }
+        Ok(Some(read_range(file, &(pack.start + part.start..pack.start + part.end))?))
     }
 }
 
+/// The result of a walk through an archive alone.
+pub(super) struct Walk {
+    /// It names the keepers that lack some blocks.
+    pub(super) checkup: Checkup,
+    /// The blocks that the keepers need, as far as their folders could be read.
+    pub(super) blocks: BTreeSet<BlockId>,
+}
+
 impl Archive {
-    /// Walks keepers through the archive alone, and keeps their blocks. The result names those that lack some.
+    /// Keeps the blocks of these keepers. The result names those that lack some.
     pub(super) fn keep_all(&mut self, keepers: &Keepers) -> Result<Checkup> {
-        check(keepers, false, &mut Walked { archive: self, cache: Cache::default() })
+        let walk = self.walk(keepers, &|block| self.blocks.contains_key(&block))?;
+        for block in walk.blocks {
+            self.keep(block, 0);
+        }
+        Ok(walk.checkup)
+    }
+
+    /// Finds out what can be read of these keepers.
+    pub(super) fn survey(&self, keepers: &Keepers) -> Result<Walk> {
+        self.walk(keepers, &|block| self.is_readable(block))
+    }
+
+    fn walk(&self, keepers: &Keepers, has: &dyn Fn(BlockId) -> bool) -> Result<Walk> {
+        let mut walked =
+            Walked { archive: self, has, cache: Cache::default(), blocks: BTreeSet::new() };
+        let checkup = check(keepers, false, &mut walked)?;
+        Ok(Walk { checkup, blocks: walked.blocks })
     }
 }
 
 /// An archive in the role of the only storage node.
 struct Walked<'a> {
-    archive: &'a mut Archive,
+    archive: &'a Archive,
+    has: &'a dyn Fn(BlockId) -> bool,
     cache: Cache,
+    blocks: BTreeSet<BlockId>,
 }
 
 impl BlockStore for Walked<'_> {
     type Error = Error;
 
     fn read(&mut self, block: BlockId) -> Result<Option<Vec<u8>>> {
+        self.blocks.insert(block);
         self.cache.read(self.archive, block)
     }
 
     fn count(&mut self, blocks: &[SourceBlock]) -> Result<Vec<Replicas>> {
-        let counts = blocks.iter().map(|source| u8::from(self.archive.keep(source.block, 0)));
+        self.blocks.extend(blocks.iter().map(|source| source.block));
+        let counts = blocks.iter().map(|source| u8::from((self.has)(source.block)));
         Ok(counts.map(|count| Replicas { found: count, wanted: count }).collect())
     }
 
@@ -99,8 +156,8 @@ struct Reading {
 }
 
 impl BlockReader {
-    pub fn open(saved: &SavedState<'_>) -> Result<BlockReader> {
-        let archive = Archive::open(&saved.place, false)?;
+    pub(super) fn open(place: &Place) -> Result<BlockReader> {
+        let archive = Archive::open(place, false)?;
         Ok(BlockReader(Mutex::new(Reading { archive, cache: Cache::default(), failure: None })))
     }
 

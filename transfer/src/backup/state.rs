@@ -12,6 +12,7 @@ use remuda::remote::error::{Error, Result};
 use super::archive::Archive;
 use super::dated::{Catalogue, Choice, Dated};
 use super::place::{Address, Place, STATE_FILE};
+use super::reading::BlockReader;
 use super::vault::Files;
 
 /// The masters' state that a backup has written.
@@ -19,6 +20,17 @@ use super::vault::Files;
 pub struct Written {
     pub byte_count: u64,
     pub index: LogIndex,
+}
+
+/// What can be restored from a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    Whole,
+    /// All but some data that the cluster missed at that time.
+    Partial,
+    Damaged,
+    /// Only the masters' state.
+    WithoutFiles,
 }
 
 /// The masters' states in one place.
@@ -40,10 +52,35 @@ impl<'a> SavedState<'a> {
         Archive::exists(&self.place).unwrap_or(false)
     }
 
-    /// Lists the backups, the oldest first.
-    pub fn list(&self) -> Result<Vec<Dated>> {
+    /// Lists the backups, the oldest first. It finds the damage that shows without reading all packs.
+    pub fn list(&self) -> Result<Vec<(Dated, Condition)>> {
         let newest = state_in(&self.place.read_newest()?);
-        Ok(Catalogue::read(&self.place, newest.as_ref())?.backups)
+        let archive = Archive::open(&self.place, false)?;
+        let mut catalogue = Catalogue::read(&self.place, newest.as_ref())?;
+        catalogue.find_damage(&archive)?;
+        let mut listed = Vec::new();
+        for mut dated in catalogue.backups {
+            if !dated.is_stored
+                && let Some(newest) = &newest
+            {
+                let walk = archive.survey(&newest.keepers().map_err(Error::Failed)?)?;
+                dated.is_damaged = walk.checkup.missing().next().is_some();
+            }
+            let condition = match (dated.is_damaged, dated.is_whole) {
+                (true, _) if !dated.is_stored && archive.names.is_empty() => {
+                    Condition::WithoutFiles
+                }
+                (true, _) => Condition::Damaged,
+                (false, true) => Condition::Whole,
+                (false, false) => Condition::Partial,
+            };
+            listed.push((dated, condition));
+        }
+        Ok(listed)
+    }
+
+    pub fn block_reader(&self) -> Result<BlockReader> {
+        BlockReader::open(&self.place)
     }
 
     /// Returns the state of a backup, and the key of a master if it has one. Without a choice, that is the
@@ -54,7 +91,8 @@ impl<'a> SavedState<'a> {
             None => self.place.read_newest()?,
         };
         let unusable = |why: &str| {
-            let hint = if self.list().is_ok_and(|backups| !backups.is_empty()) {
+            let others = Catalogue::read(&self.place, None);
+            let hint = if others.is_ok_and(|catalogue| !catalogue.backups.is_empty()) {
                 "choose another backup with --at; `remuda cluster read PLACE` lists them"
             } else {
                 "a backup writes this file last, so an interrupted first one has none"

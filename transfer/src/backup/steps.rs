@@ -12,10 +12,10 @@ use remuda::admin::backup::{LastBackup, await_turn, fetch_state, has_holds, with
 use remuda::remote::error::{Error, Result};
 
 use super::archive::Archive;
-use super::dated::{Catalogue, Content};
+use super::dated::{Catalogue, Content, Dated};
 use super::files::{Copied, Tally};
-use super::place::{Address, Place};
-use super::pruning::HasTurn;
+use super::place::{Address, HasTurn, Place, check_turn};
+use super::reading::Walk;
 use super::state::{SavedState, Written, new_files, state_in};
 use super::vault::Files;
 use crate::patience::check_interruption;
@@ -75,7 +75,7 @@ impl SavedState<'_> {
         let old = self.place.read_newest()?;
         self.refuse_other(&old, &backup)?;
         let (files, written) = new_files(client, &backup, note)?;
-        self.place.replace_newest(&files)?;
+        self.place.replace_newest(&files, &|| true)?;
         self.announce(client, &self.record(&backup, false), &old, note);
         Ok(written)
     }
@@ -94,6 +94,7 @@ impl SavedState<'_> {
         }
         let lock = await_turn(client, note)?;
         let has_turn = || lock.token().is_some() && check_interruption().is_ok();
+        self.place.remove_unfinished(Dated::is_name)?;
         let mut archive = Archive::open(&self.place, options.verifies)?;
         let progress = begin()?;
         let prepared =
@@ -105,7 +106,7 @@ impl SavedState<'_> {
                 Err(error)
             }
         };
-        note_damaged(&archive, note);
+        report_damage(&archive, note);
         saved
     }
 
@@ -154,22 +155,28 @@ impl SavedState<'_> {
             prepared;
         let is_whole = !incomplete.iter().any(Harmed::is_missing);
         let (files, written) = new_files(client, &backup, note)?;
+        check_turn(has_turn)?;
+        if options.verifies {
+            catalogue.remove_marks()?;
+        }
         if let Some(count) = options.kept_count {
             catalogue.set_kept_count(count)?;
         }
         let keeps_older = !is_whole || catalogue.kept_count() > 1;
         if keeps_older {
-            // Nobody has recorded which blocks it needs, so it keeps all that are there.
-            let all = || archive.packs.iter().flat_map(|pack| &pack.entries).map(|it| it.block);
-            catalogue.store_newest(|| Content { files: old.clone(), blocks: all().collect() })?;
+            catalogue.store_newest(|| content_of(&old, archive), has_turn)?;
         }
+        catalogue.find_damage(archive)?;
         catalogue.add(&backup, is_whole);
         if keeps_older {
             let needed = || archive.needed_blocks().map(|(block, _)| block).collect();
-            catalogue.store_newest(|| Content { files: files.clone(), blocks: needed() })?;
+            catalogue.store_newest(
+                || Ok(Content { files: files.clone(), blocks: needed() }),
+                has_turn,
+            )?;
         }
         if is_whole {
-            self.place.replace_newest(&files)?;
+            self.place.replace_newest(&files, has_turn)?;
             self.announce(client, &self.record(&backup, true), &old, note);
         } else if let Some(partial) = catalogue.backups.last() {
             note(&format!(
@@ -182,18 +189,11 @@ impl SavedState<'_> {
         if !given_up.is_empty() {
             note(&format!("the backup lacks data that was given up: {given_up}"));
         }
-        if let Err(error) = clean_up(&mut catalogue, archive, &incomplete, has_turn, note) {
+        if let Err(error) = clean_up(client, &mut catalogue, archive, &incomplete, has_turn) {
             note(&format!("the backup is saved, but blocks of earlier ones stay: {error}"));
         }
-        let mut outcome = refuse_missing(&checkup, "the cluster misses");
-        if options.verifies
-            && outcome.is_ok()
-            && let Some(older) = catalogue.mark_damaged(archive)?
-        {
-            outcome = Err(Error::Failed(format!(
-                "the new backup is whole, but {older} needs a damaged file"
-            )));
-        }
+        let outcome = refuse_missing(&checkup, "the cluster misses")
+            .and_then(|()| refuse_damage(&catalogue, archive));
         Ok(Saved { written, tally, outcome })
     }
 
@@ -228,12 +228,27 @@ fn lacking_in(archive: &mut Archive, missed: &Keepers, found: &Checkup) -> Resul
     Ok(incomplete.cloned().collect())
 }
 
+/// Returns the content for a backup that has only the place's `state`, and so no list of its blocks.
+fn content_of(files: &Files, archive: &Archive) -> Result<Content> {
+    let state = state_in(files).ok_or_else(|| Error::Failed("the last state is damaged".into()))?;
+    let Walk { checkup, mut blocks } = archive.survey(&state.keepers().map_err(Error::Failed)?)?;
+    if checkup.harmed.iter().any(|harmed| harmed.hides_more) {
+        // Behind a lost folder, any block may be one of its files.
+        blocks.extend(archive.blocks.keys());
+    }
+    if checkup.missing().next().is_none() {
+        // Data that was given up does not make it damaged.
+        blocks.retain(|block| archive.is_readable(*block));
+    }
+    Ok(Content { files: files.clone(), blocks: blocks.into_iter().collect() })
+}
+
 fn clean_up(
+    client: &Client,
     catalogue: &mut Catalogue,
     archive: &mut Archive,
     incomplete: &[Harmed],
     has_turn: HasTurn<'_>,
-    note: &mut dyn FnMut(&str),
 ) -> Result<()> {
     if has_turn() {
         catalogue.trim()?;
@@ -247,12 +262,22 @@ fn clean_up(
         let Some(Content { blocks, .. }) = older.read(&archive.place)? else {
             return Err(Error::Failed(format!("{older} is damaged")));
         };
-        if let count @ 1.. = blocks.into_iter().filter(|block| !archive.keep(*block, 0)).count() {
-            note(&format!("{older} may need {count} blocks whose packs are damaged or gone"));
-            lacks_blocks = true;
+        for block in blocks {
+            lacks_blocks |= !archive.keep(block, 0);
         }
     }
-    archive.prune(lacks_blocks, has_turn)
+    archive.prune(client, lacks_blocks, has_turn)
+}
+
+fn refuse_damage(catalogue: &Catalogue, archive: &Archive) -> Result<()> {
+    let text = if let Some(pack) = archive.unrepaired() {
+        format!("a backup needs blocks/{pack}, which is damaged, and the cluster cannot replace it")
+    } else if let Some(older) = catalogue.backups.iter().find(|dated| dated.is_damaged) {
+        format!("the new backup is whole, but {older} needs a damaged file")
+    } else {
+        return Ok(());
+    };
+    Err(Error::Failed(text).hint("`remuda cluster read PLACE` lists what can be restored"))
 }
 
 /// Stores the blocks again that the cluster misses. Returns those that are back, and an error if some
@@ -282,7 +307,7 @@ pub fn refill(
     if may_report {
         client.report_checkup(&keepers, &copied.checkup)?;
     }
-    note_damaged(&archive, note);
+    report_damage(&archive, note);
     Ok((copied.tally, refuse_missing(&copied.checkup, "this backup lacks")))
 }
 
@@ -293,8 +318,12 @@ fn refuse_missing(checkup: &Checkup, who: &str) -> Result<()> {
     }
 }
 
-fn note_damaged(archive: &Archive, note: &mut dyn FnMut(&str)) {
+/// Tells the user and later commands of the damaged packs.
+fn report_damage(archive: &Archive, note: &mut dyn FnMut(&str)) {
     for name in &archive.damaged {
         note(&format!("blocks/{name} in the backup is damaged"));
+    }
+    if let Err(error) = archive.mark_damaged() {
+        note(&format!("cannot record the damage, so the next backup needs --verify: {error}"));
     }
 }

@@ -111,12 +111,14 @@ impl Vault {
         Ok(bytes)
     }
 
-    pub(super) fn write(&self, files: &Files) -> Result<()> {
+    /// `check` comes after the slow encryption, just before the request.
+    pub(super) fn write(&self, files: &Files, check: impl FnOnce() -> Result<()>) -> Result<()> {
         let salt = node::random::bits()?.to_le_bytes();
         let mut bytes = postcard::to_stdvec(files)?;
         let key = self.derive_key(&salt);
         let nonce = Nonce::assume_unique_for_key(STATE_NONCE);
         key.seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes).expect("it is below 256 GiB");
+        check()?;
         let part = Part { key: self.location.key.clone(), of: None };
         let written = self.bucket.write(&part, [MAGIC, &salt, &bytes].concat());
         written.map(drop).map_err(|error| error.at(&self.location))

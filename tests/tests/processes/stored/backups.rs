@@ -54,6 +54,43 @@ fn a_backup_replaces_damaged_packs_and_deletes_only_its_own_needless_ones() {
 }
 
 #[test]
+fn damage_that_pruning_finds_is_repaired_or_fails_the_backup() {
+    let lab = Lab::start(1, Equipment::default());
+    let harm = format!(
+        "head -c 1M /dev/urandom >data/large; remuda put data data; {BACKUP}; cp -r saved second
+         sed -i s/kept-text/KEPT-TEXT/ saved/blocks/*.pack second/blocks/*.pack; rm data/large; remuda put data data"
+    );
+    lab.site.ok(&format!("mkdir data; echo kept-text >data/small; {harm}"));
+    let read = "remuda cluster read saved cat name:data/small";
+    lab.site.prints(&format!("{BACKUP} >&2; {read}"), "kept-text\n");
+
+    lab.rot("storage-1", "kept-text");
+    lab.site.ok("rm -r saved; mv second saved");
+    lab.site.says(BACKUP, 1, "the cluster cannot replace it");
+    lab.site.ok("remuda cluster read saved | grep damaged");
+    lab.site.prints(&format!("remuda put data data >&2; {BACKUP} >&2; {read}"), "kept-text\n");
+}
+
+#[test]
+fn a_command_for_a_restored_cluster_never_reaches_the_original() {
+    let mut site = Site::closed();
+    site.ok("remuda kv put kept 1; remuda cluster backup saved --cluster master-1; cp config/remuda/default.toml before");
+    let restore = "remuda cluster restore saved --config master-2.toml";
+    site.configure_master(2, "");
+    site.says(restore, 1, "still answers");
+    site.stop("master-1", Signal::KILL);
+    site.ok(restore);
+    site.serve("master-2", "remuda serve master --config master-2.toml");
+    let by_address = "--cluster $(grep -o 'tcp://[0-9a-f.:#]*' master-2/key.toml)";
+    site.ok(&format!("remuda kv get kept {by_address}; cmp config/remuda/default.toml before"));
+    site.stop("master-2", Signal::KILL);
+    site.restart("master-1");
+    site.prints("remuda kv get kept", "1\n");
+    site.ok(&format!("! timeout 2 remuda kv put kept 2 {by_address}"));
+    site.prints("remuda kv get kept", "1\n");
+}
+
+#[test]
 fn no_sweep_takes_what_a_running_backup_needs() {
     let mut lab = Lab::start(1, Equipment::default());
     lab.site.ok(&format!("{BACKUP}; echo text >a; remuda put a a; mv saved/state first"));

@@ -122,6 +122,30 @@ fn an_older_backup_that_has_rotted_fails_a_verification_and_is_listed_so() {
 }
 
 #[test]
+fn a_damaged_backup_gives_way_first_and_the_list_says_what_can_be_restored() {
+    let lab = Lab::start(1, Equipment::default());
+    lab.site.prints(
+        &format!(
+            "for n in 1 2 3; do echo $n >v; remuda put v v >&2; {BACKUP} --keep 3 >&2; done
+             : >$(ls saved/blocks/2-*.whole); {NUMBERS}; {BACKUP} >&2; {NUMBERS}; {READ} --at 1 cat name:v
+             rm saved/blocks/*.pack; {NUMBERS}
+             rm -r saved; {BACKUP} >&2; rm saved/blocks/*.pack; {NUMBERS}
+             rm -r saved; remuda cluster backup saved >&2; {NUMBERS}"
+        ),
+        "1 whole,2 damaged,3 whole\n1 whole,3 whole,4 whole\n1\n1 damaged,3 damaged,4 damaged\n1 damaged\n1 files\n",
+    );
+}
+
+#[test]
+fn a_small_file_is_read_without_the_rest_of_its_pack() {
+    Lab::start(1, Equipment::default()).site.ok(&format!(
+        "mkdir data; head -c 1M /dev/urandom >data/large; echo text >data/small; remuda put data data; {BACKUP}
+         strace -f -o reads -P $PWD/saved/blocks/*.pack -e trace=read,pread64 {READ} cat name:data/small | cmp - data/small
+         awk '$NF ~ /^[0-9]+$/ {{ sum += $NF }} END {{ exit !(0 < sum && sum < 10000) }}' reads"
+    ));
+}
+
+#[test]
 fn a_refill_passes_over_a_bad_sector_and_restores_raised_replicas() {
     let lab = Lab::start(3, Equipment::default());
     lab.site.ok(&format!(
