@@ -16,6 +16,7 @@ pub(crate) mod probes;
 pub(crate) mod reply_target;
 pub(crate) mod room_claims;
 pub(crate) mod segment_copies;
+pub(crate) mod shortage;
 pub(crate) mod stop_watch;
 pub(crate) mod stopped_workers;
 pub(crate) mod storage_watch;

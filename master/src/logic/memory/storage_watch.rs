@@ -15,8 +15,9 @@ use proto::ids::{NodeId, RingVersion, StoreId};
 use proto::messages::node::StorageProgress;
 use proto::time::{Duration, Instant};
 
+use super::shortage::Shortage;
 use crate::logic::replicated::applying::commands::Command;
-use crate::logic::replicated::data::ring::{Rings, StorageNews};
+use crate::logic::replicated::data::ring::{REPLICAS, Rings, StorageNews};
 
 /// How long a storage node may accept blocks after a report. Long enough to tolerate a few missed
 /// reports.
@@ -82,8 +83,9 @@ pub(crate) struct StorageWatch {
     removing: BTreeSet<NodeId>,
     /// True if a node has reported more damaged blocks than it has repaired.
     has_new_damage: bool,
-    /// True if a node has reported little room.
-    has_shortage: bool,
+    /// The nodes that have little room, by their last reports.
+    short: BTreeSet<NodeId>,
+    pub(crate) shortage: Shortage,
     /// The last round whose live set some nodes cannot read, and those nodes.
     unreadable: (u64, BTreeSet<NodeId>),
     /// The number of such rounds right before that one.
@@ -109,7 +111,8 @@ impl StorageWatch {
             under_way: BTreeSet::new(),
             removing: BTreeSet::new(),
             has_new_damage: false,
-            has_shortage: false,
+            short: BTreeSet::new(),
+            shortage: Shortage::default(),
             unreadable: (0, BTreeSet::new()),
             unreadable_before: 0,
         }
@@ -157,13 +160,23 @@ impl StorageWatch {
         std::mem::take(&mut self.has_new_damage)
     }
 
-    pub(crate) fn note_shortage(&mut self) {
-        self.has_shortage = true;
+    /// Records the `is_short_of_space` of a report.
+    pub(crate) fn note_room(&mut self, node: NodeId, is_short: bool) {
+        if is_short {
+            self.short.insert(node);
+        } else {
+            self.short.remove(&node);
+        }
     }
 
-    /// Returns true once after a report of little room.
-    pub(crate) fn take_shortage(&mut self) -> bool {
-        std::mem::take(&mut self.has_shortage)
+    /// Returns true if too few owners have room for a new block. A writer passes over the others.
+    pub(crate) fn lacks_room(&self, rings: &Rings) -> bool {
+        if self.short.is_empty() {
+            return false;
+        }
+        let owners = rings.members(rings.newest()).iter().filter(|place| place.weight > 0);
+        let with_room = owners.clone().filter(|place| !self.short.contains(&place.node));
+        with_room.count() < owners.count().min(REPLICAS as usize)
     }
 
     /// Records the `unreadable_round` of a report.
@@ -251,6 +264,7 @@ impl StorageWatch {
         self.looked_at = now;
         self.heard.retain(|node, _| rings.standing(*node).is_some());
         self.writes.retain(|node, _| rings.standing(*node).is_some());
+        self.short.retain(|node| rings.standing(*node).is_some());
         self.longest_silence = Duration::ZERO;
         let mut count = 0;
         let mut unresponsive_count = 0;

@@ -8,6 +8,7 @@ use proto::time::{Duration, Instant};
 use crate::logic::effects::{Effect, send};
 use crate::logic::master::Master;
 use crate::logic::memory::reply_target::ReplyTarget;
+use crate::logic::memory::shortage::Space;
 use crate::logic::replicated::applying::commands::Command;
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::data::collections::FIRST_BACKOFF_US;
@@ -23,8 +24,8 @@ impl Master {
         let round = self.next_round().filter(|(_, due_us)| *due_us <= log_time_us);
         let command = if self.storage.take_new_damage() {
             Command::Damaged
-        } else if self.storage.take_shortage() && self.cluster().trash_due_us().is_some() {
-            Command::EmptyTrash { until_us: u64::MAX }
+        } else if let Some(until_us) = self.make_room(now) {
+            Command::EmptyTrash { until_us }
         } else if self.cluster().trash_due_us().is_some_and(|due_us| due_us <= log_time_us) {
             Command::EmptyTrash {
                 until_us: log_time_us.saturating_sub(self.cluster().undo_time_us()),
@@ -91,6 +92,27 @@ impl Master {
         self.leads() && !self.is_collecting && cluster.rings.newest().0 > 0
     }
 
+    /// Goes on against a shortage of space. Returns the log time up to which removals must become final.
+    /// The reports of storage nodes are events, so it needs no deadline.
+    fn make_room(&mut self, now: Instant) -> Option<u64> {
+        // While no round can begin, giving up an undo would free nothing.
+        self.next_round()?;
+        let cluster = self.member.state();
+        let round = cluster.collections.round();
+        let space = Space {
+            lacks_room: self.storage.lacks_room(&cluster.rings),
+            round,
+            // This visits all nodes, and runs after every event.
+            is_collected: self.storage.shortage.is_at_work()
+                && self.storage.is_collected(&cluster.rings, round),
+            has_garbage: cluster.collections.has_garbage(),
+            undo_count: cluster.trash.entries.len(),
+            period: Duration::from_micros(cluster.collection_period_us()),
+        };
+        let count = self.storage.shortage.step(now, space);
+        cluster.trash.entries.values().nth(count.checked_sub(1)?).map(|removed| removed.log_time_us)
+    }
+
     fn next_check_us(&self) -> Option<u64> {
         let Cluster { losses, collections, .. } = self.cluster();
         losses.check_due_us().filter(|_| collections.task.is_none())
@@ -112,6 +134,8 @@ impl Master {
         } else if let Some(count) = self.storage.unreadable_streak(collections.round()) {
             // Rounds in quick succession would only fail in the same way.
             (FIRST_BACKOFF_US << count.min(16)).min(period_us)
+        } else if self.storage.shortage.hurries(collections.round()) {
+            0
         } else if cluster.access.people.values().any(|it| it.byte_limit > 0) {
             // Only garbage collection counts the bytes of owners.
             period_us

@@ -61,9 +61,7 @@ impl Master {
             self.storage.reported(now, (sender.node, store), *progress, &self.member.state().rings);
             self.storage.note_unreadable(sender.node, report.unreadable_round);
         }
-        if report.is_short_of_space == 1 {
-            self.storage.note_shortage();
-        }
+        self.storage.note_room(sender.node, report.is_short_of_space == 1);
         let wanted = PendingStorageReport {
             node: sender.node,
             incarnation: sender.incarnation,

@@ -37,11 +37,18 @@ fn a_node_keeps_to_its_capacity_and_removed_data_gives_way() {
     lab.serve("storage-1", "REMUDA_STORAGE_CAPACITY_BYTES=41943040");
     lab.site.await_ok("remuda df | grep -w ok");
     lab.site.ok("for it in a b; do head -c 25M /dev/urandom >$it; done; remuda put a a; remuda df | grep '40.0 MiB'");
-    lab.site.ok("echo new >new; remuda put new >unnamed; remuda rm a; remuda undo a; remuda rm a; ! remuda put b b");
-    lab.site.await_ok("! remuda undo | grep name:a");
-    lab.site.ok("sleep 8; remuda cat $(cat unnamed); remuda cluster setting sweep_period_s 2");
+    lab.site.ok("echo new >new; remuda put new new; remuda rm a; remuda undo a; remuda rm a; remuda rm new; ! remuda put b b");
     lab.site.await_ok("remuda put b b");
-    lab.site.ok("remuda cat name:b | cmp - b; ! remuda undo a");
+    lab.site
+        .prints("remuda cat name:b | cmp - b; ! remuda undo a >&2; remuda undo new >&2; remuda cat name:new", "new\n");
+}
+
+#[test]
+fn a_full_node_costs_no_undo_while_others_have_room() {
+    let mut lab = Lab::start(2, Equipment::default());
+    lab.serve("storage-3", "REMUDA_STORAGE_CAPACITY_BYTES=1048576");
+    lab.site.await_ok("test $(remuda df | grep -cw ok) = 3");
+    lab.site.ok("echo text >a; remuda put a a; remuda rm a; sleep 3; remuda undo a");
 }
 
 #[test]

@@ -107,6 +107,11 @@ impl Collections {
         self.released = self.round();
     }
 
+    /// Returns true until enough rounds have begun to delete what was released.
+    pub(crate) fn has_garbage(&self) -> bool {
+        self.released > 0 && self.released + STAMP_ROUNDS + ROUNDS_TO_CONFIRM > self.round()
+    }
+
     /// Requests enough rounds to delete all current garbage soon.
     pub(crate) fn ask(&mut self) {
         self.target = self.target.max(self.round() + STAMP_ROUNDS);
@@ -129,7 +134,7 @@ impl Collections {
         }
         let due_us = if self.target() > round {
             0
-        } else if self.released > 0 && self.released + STAMP_ROUNDS + ROUNDS_TO_CONFIRM > round {
+        } else if self.has_garbage() {
             since.saturating_add(period_us)
         } else {
             since.saturating_add(IDLE_PERIOD_US)
