@@ -12,6 +12,9 @@ pub use self::readers::{Reader, reader_after, reader_of};
 
 const WILDCARDS: &[u8] = b"*?[";
 
+/// The most constructs inside each other. The scanner takes stack for each.
+const DEPTH: usize = 200;
+
 const SHELLS: [&str; 8] = ["$SHELL", "$BASH", "sh", "bash", "dash", "ash", "ksh", "zsh"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +115,22 @@ impl Quoting {
             Quoting::BackticksInDouble => Some(escaped(b"\\`$\"")),
         }
     }
+}
+
+/// Fails if a text is nested too deeply to be read. The error is a message for the user.
+pub fn check_depth(text: &[u8]) -> Result<(), String> {
+    let mut depth = 0_usize;
+    for byte in text {
+        match byte {
+            b'(' => depth += 1,
+            b')' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        if depth > DEPTH {
+            return Err(format!("the command has more than {DEPTH} parentheses inside each other"));
+        }
+    }
+    Ok(())
 }
 
 /// Returns true if even a plain value would join the text around it, as a variable's name or a descriptor.
@@ -235,6 +254,8 @@ struct Scanner<'a> {
     file_words: Option<FileWords>,
     /// True before the parenthesis that ends the patterns of a `case`. Only `file_words` need it.
     is_in_case: bool,
+    /// The number of open parentheses.
+    depth: usize,
 }
 
 /// What the shells in a command make of its words, without their quotes. An expansion in one begins with `$`.
@@ -246,6 +267,8 @@ pub struct FileWords {
     pub comparisons: Vec<Vec<u8>>,
     /// The words that have no wildcard.
     pub literals: Vec<Vec<u8>>,
+    /// The number of constructs around the text that is being read.
+    depth: usize,
 }
 
 /// The simple command that is being read, without its quotes.
@@ -285,7 +308,7 @@ impl Words {
 
 impl<'a> Scanner<'a> {
     fn of(text: &'a [u8]) -> Scanner<'a> {
-        Scanner { rest: text, file_words: None, is_in_case: false }
+        Scanner { rest: text, file_words: None, is_in_case: false, depth: 0 }
     }
 
     fn commands(&mut self, is_in_parentheses: bool) -> Result<(), Place> {
@@ -379,7 +402,17 @@ impl<'a> Scanner<'a> {
     }
 
     fn parentheses(&mut self) -> Result<(), Place> {
-        if self.takes(b'(') { self.brackets(b'(', b')', 2) } else { self.commands(true) }
+        if self.takes(b'(') {
+            return self.brackets(b'(', b')', 2);
+        }
+        let outer_depth = self.file_words.as_ref().map_or(0, |found| found.depth);
+        if outer_depth + self.depth >= DEPTH {
+            return Err(Place::of(Quoting::Unknown));
+        }
+        self.depth += 1;
+        self.commands(true)?;
+        self.depth -= 1;
+        Ok(())
     }
 
     /// Skips arithmetic, or the expansion of a variable. Quotes there have rules of their own.

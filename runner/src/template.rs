@@ -241,6 +241,7 @@ impl Word {
     }
 
     fn code(text: &[u8], around: &Surroundings<'_>) -> Result<Word, Failure> {
+        shell::check_depth(text).map_err(Failure::usage)?;
         let mut masked = text.to_vec();
         let mut slots = take_slots(&mut masked, &Place::after, around.offer)?;
         for slot in &mut slots {

@@ -256,6 +256,7 @@ fn words_of(keys: &Keys) -> Result<Vec<String>> {
     words.extend(keys.list("command")?);
     match keys.text("shell")? {
         Some(text) if words.is_empty() => {
+            node::shell::check_depth(text.as_bytes()).map_err(|why| keys.wrong("shell", &why))?;
             let script = node::shell::with_checked_lists(&text.replace("\r\n", "\n"));
             words.extend(SHELL.map(String::from).into_iter().chain([script]));
         }

@@ -20,6 +20,9 @@ const PATH_TEMPLATE: &str = "{path}";
 /// The most rows of such a table, which is made in memory.
 const ROWS: usize = 10_000_000;
 
+/// The most bytes that such a table may have beyond its values, which are in memory already.
+const REPEATED_BYTES: usize = 256 << 20;
+
 /// Lets the arguments of a repair name inputs as those of a submission do. `header` is that of the job.
 pub(crate) fn name_inputs(
     arguments: &mut [Vec<u8>],
@@ -98,11 +101,7 @@ impl Command {
             header.push(name.clone());
             factors.push(values.iter().map(|value| value.as_bytes().to_vec()).collect());
         }
-        let count = factors.iter().try_fold(1_usize, |count, it| count.checked_mul(it.len()));
-        let Some(count) = count.filter(|count| *count <= ROWS) else {
-            return Err(Error::invalid(format!("the combinations are more than {ROWS}"))
-                .with_hint("use --array, and let each task compute its values"));
-        };
+        let count = count_of_rows(&factors)?;
         let row = |position: usize| {
             let mut step = count;
             let fields = factors.iter().map(|values| {
@@ -149,6 +148,29 @@ impl Command {
     pub(super) fn has_only_paths(&self, input: &str) -> bool {
         input == FILE_INPUT && !self.file_patterns.is_empty()
     }
+}
+
+/// Returns the number of combinations. Fails if their table would be too large.
+fn count_of_rows(factors: &[Vec<Vec<u8>>]) -> Result<usize> {
+    let too_large = |size: String| {
+        Error::invalid(format!("the combinations {size}"))
+            .with_hint("use --array, and let each task compute its values")
+    };
+    let count = factors.iter().try_fold(1_usize, |count, values| count.checked_mul(values.len()));
+    let Some(count) = count.filter(|count| *count <= ROWS) else {
+        return Err(too_large(format!("are more than {ROWS}")));
+    };
+    let mut repeated_bytes = 0_usize;
+    for values in factors {
+        // Each value has a separator.
+        let bytes: usize = values.iter().map(|value| value.len() + 1).sum();
+        let repeats = count.checked_div(values.len()).unwrap_or(0).saturating_sub(1);
+        repeated_bytes = repeated_bytes.saturating_add(bytes.saturating_mul(repeats));
+    }
+    if repeated_bytes > REPEATED_BYTES {
+        return Err(too_large(format!("take more than {} MiB", REPEATED_BYTES >> 20)));
+    }
+    Ok(count)
 }
 
 /// Fails unless a job has the tasks of one that it follows.

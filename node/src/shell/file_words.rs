@@ -1,6 +1,6 @@
 //! Finds the words of a command that may name files, as its shells read them.
 
-use super::{FileWords, Reader, Scanner, WILDCARDS, Words, reader_after};
+use super::{DEPTH, FileWords, Reader, Scanner, WILDCARDS, Words, reader_after};
 
 impl Scanner<'_> {
     /// Takes the open word, if there is one. The byte `ending` stands between it and the rest.
@@ -72,12 +72,17 @@ impl FileWords {
     }
 
     pub(super) fn add_text(&mut self, text: &[u8]) {
+        if self.depth >= DEPTH {
+            return;
+        }
+        self.depth += 1;
         // The blank ends the last word.
         let text = [text, b" "].concat();
         let mut scanner = Scanner { file_words: Some(std::mem::take(self)), ..Scanner::of(&text) };
         // The words before a place that the scanner does not understand still count.
         let _ = scanner.commands(false);
         *self = scanner.file_words.unwrap_or_default();
+        self.depth -= 1;
     }
 }
 
@@ -88,7 +93,7 @@ fn is_bare_flag(word: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::FileWords;
+    use crate::shell::{FileWords, Place, Quoting, check_depth};
 
     fn file_words(text: &str) -> FileWords {
         FileWords::of(&["bash", "-c", text].map(Vec::from))
@@ -126,6 +131,19 @@ mod tests {
             ("echo $(( $(cat $s* | wc -l) )) ${a:-$(ls $t*)}", "$s* $t*"),
         ] {
             assert_eq!(patterns(text), wanted, "{text}");
+        }
+    }
+
+    #[test]
+    fn no_nesting_overflows_the_stack() {
+        for (opening, closing) in [("$(", ")"), ("\"$(", ")\""), ("${a:-$(", ")}"), ("( ", ")")] {
+            let nested =
+                |depth| [opening.repeat(depth), "a*".into(), closing.repeat(depth)].concat();
+            assert_eq!(patterns(&nested(20)), "a*");
+            assert!(check_depth(nested(20).as_bytes()).is_ok());
+            assert_eq!(patterns(&nested(10_000)), "");
+            assert!(check_depth(nested(10_000).as_bytes()).is_err());
+            assert!(Place::after(opening.repeat(10_000).as_bytes()).is(Quoting::Unknown));
         }
     }
 

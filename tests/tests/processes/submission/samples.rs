@@ -64,6 +64,11 @@ fn files_and_parameters_make_a_table() {
     cluster.says("ln -s .. in/deep/up; submit --each-file 'in/**/*.txt' -- true", 2, "in a circle");
     cluster.says("submit --each-file 'in/*.jpg' -- true", 2, "matches no file");
     cluster.says("submit --param a=1..100000 --param b=1..100000 -- true", 2, "combinations");
+    cluster.says(
+        "ulimit -d 1000000; submit --param a=$(seq -s: 300) --param b=1..3000 --param c=1..3000 -- true",
+        2,
+        "combinations",
+    );
 }
 
 #[test]
