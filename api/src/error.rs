@@ -159,10 +159,27 @@ impl fmt::Debug for Error {
 
 impl std::error::Error for Error {}
 
+impl Error {
+    pub(crate) fn of_worker(refusal: node::logic::refusal::Refusal) -> Error {
+        Error::new(kind_of(refusal.code), refusal.text)
+    }
+}
+
+fn kind_of(code: ErrorCode) -> ErrorKind {
+    match code {
+        ErrorCode::Invalid | ErrorCode::TooLarge | ErrorCode::JobDiffers => ErrorKind::Invalid,
+        ErrorCode::OtherCluster | ErrorCode::OtherVersion => ErrorKind::Unreachable,
+        ErrorCode::NotFound | ErrorCode::Forgotten => ErrorKind::NotFound,
+        ErrorCode::NotAllowed => ErrorKind::NotAllowed,
+        ErrorCode::OutcomeUnknown => ErrorKind::OutcomeUnknown,
+        _ => ErrorKind::Other,
+    }
+}
+
 #[doc(hidden)]
 impl From<ClientError> for Error {
     fn from(error: ClientError) -> Error {
-        use ErrorKind::{Invalid, NotAllowed, NotFound, Other, OutcomeUnknown, Unreachable};
+        use ErrorKind::{Invalid, NotFound, Other, OutcomeUnknown, Unreachable};
         let detail = match &error {
             ClientError::Call(CallFailure::Refused { code, .. }) => Some(Detail::Refused(*code)),
             ClientError::NoName { .. } | ClientError::NoEntry { .. } => Some(Detail::NoFile),
@@ -176,14 +193,7 @@ impl From<ClientError> for Error {
                 "check that its masters are running (local cluster: remuda dev status), \
                 or select another cluster: --cluster tcp://HOST:PORT",
             ),
-            ClientError::Call(CallFailure::Refused { code, .. }) => of(match code {
-                ErrorCode::Invalid | ErrorCode::TooLarge | ErrorCode::JobDiffers => Invalid,
-                ErrorCode::OtherCluster | ErrorCode::OtherVersion => Unreachable,
-                ErrorCode::NotFound | ErrorCode::Forgotten => NotFound,
-                ErrorCode::NotAllowed => NotAllowed,
-                ErrorCode::OutcomeUnknown => OutcomeUnknown,
-                _ => Other,
-            }),
+            ClientError::Call(CallFailure::Refused { code, .. }) => of(kind_of(*code)),
             ClientError::NotSendable(_)
             | ClientError::Name(NameError::Name { .. })
             | ClientError::Path { .. }

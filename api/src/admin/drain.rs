@@ -68,7 +68,7 @@ pub fn requeue(client: &Client, roster: &Roster, workers: &[NodeSummary]) -> Res
     let mut direct = client.workers()?;
     let all = std::iter::once(0..u64::MAX).collect::<Vec<_>>();
     let failure = |worker: &NodeSummary| {
-        let reason = direct.requeue(&worker.address, None, &all).err()?;
+        let reason = direct.requeue(&worker.address, None, &all).err()?.text;
         Some(format!("{} keeps its tasks: {reason}", described(roster, worker)))
     };
     Ok(workers.iter().filter_map(failure).collect())

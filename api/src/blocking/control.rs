@@ -96,7 +96,7 @@ impl Job {
             }
             for (address, own) in by_worker {
                 let own = node::logic::ranges::joined(own);
-                workers.requeue(address, Some(part.id()), &own).map_err(Error::failed)?;
+                workers.requeue(address, Some(part.id()), &own).map_err(Error::of_worker)?;
             }
             silent.extend(found.silent.into_iter().map(|worker| worker.address));
         }

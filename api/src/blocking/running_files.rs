@@ -104,7 +104,7 @@ impl RunningPath<'_> {
     }
 
     fn files(&mut self) -> Result<Vec<RunningFile>> {
-        self.workers.list_files(&self.address, self.task, self.path).map_err(Error::failed)
+        self.workers.list_files(&self.address, self.task, self.path).map_err(Error::of_worker)
     }
 
     /// Returns the path of a file below the requested folder. It comes from another machine.
@@ -142,7 +142,7 @@ impl RunningPath<'_> {
     /// Copies as many bytes as the file has at first, because it may grow without end.
     fn copy(&mut self, path: &[u8], target: &mut dyn Write) -> Result<()> {
         let mut read = |offset| {
-            self.workers.read_file(&self.address, self.task, path, offset).map_err(Error::failed)
+            self.workers.read_file(&self.address, self.task, path, offset).map_err(Error::of_worker)
         };
         let (first, mut content) = read(0)?;
         let mut offset = 0;

@@ -308,7 +308,9 @@ pub(crate) fn exchange<T>(
         match reply {
             NodeReply::Record(record) if is_of(record, nodes[at]) => replies[at] = read(record),
             NodeReply::Record(_) => replies[at] = Err("another node has its address".to_owned()),
-            NodeReply::Refused(text) => replies[at] = Err(format!("it refuses: {text}")),
+            NodeReply::Refused(refusal) => {
+                replies[at] = Err(format!("it refuses: {}", refusal.text))
+            }
             NodeReply::Silence => {}
         }
         ReadProgress::<()>::All

@@ -12,6 +12,7 @@ use node::keys::Credentials;
 use node::logic::backoff::Backoff;
 use node::logic::calls::{CallError, CallLimits, CallPolicy, Calls, FailedCall, Handled};
 use node::logic::network::{Link, NetworkEvent};
+use node::logic::refusal::Refusal;
 use node::network::Network;
 use node::random;
 use proto::ids::{ClusterId, RequestId};
@@ -52,8 +53,8 @@ const MASTERS: usize = 64;
 pub(crate) enum NodeReply<'a, 'r> {
     /// One record of the reply.
     Record(&'a Record<'r>),
-    /// The node refused the request, for this reason.
-    Refused(&'a str),
+    /// The node refused the request.
+    Refused(&'a Refusal),
     /// The node did not reply.
     Silence,
 }
@@ -186,7 +187,7 @@ impl DirectConnections {
                     _ if enough.is_some() => ReadProgress::All,
                     CallError::GaveUp { last: Some(refusal), .. } | CallError::Refused(refusal) => {
                         self.last_refusal = Some(refusal.text.clone());
-                        each(at, NodeReply::Refused(&refusal.text))
+                        each(at, NodeReply::Refused(refusal))
                     }
                     _ => each(at, NodeReply::Silence),
                 };

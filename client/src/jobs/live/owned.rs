@@ -2,16 +2,18 @@
 
 use std::ops::Range;
 
+use node::logic::refusal::Refusal;
 use proto::ids::{JobId, TaskIndex};
 use proto::messages::part::TaskRange;
 use proto::messages::running::{FilesChunk, FilesPull, RunningFile, TaskRequeue};
 use proto::record::{Record, encode};
+use proto::status::ErrorCode;
 use proto::wire::bytes_of;
 
 use super::Workers;
 use crate::connection::direct::{NodeReply, ReadProgress};
 
-/// Their errors are sentences for the user.
+/// The texts of their errors are sentences for the user.
 impl Workers<'_> {
     /// Lists the files of a running task that are at `path` or below it.
     #[doc(hidden)]
@@ -20,10 +22,10 @@ impl Workers<'_> {
         address: &str,
         (job, task): (JobId, TaskIndex),
         path: &[u8],
-    ) -> Result<Vec<RunningFile>, String> {
+    ) -> Result<Vec<RunningFile>, Refusal> {
         let pull = FilesPull { wants_list: 1, ..pull_of(job, task) };
         let (_, list) = self.pull_files(address, &pull, path)?;
-        postcard::from_bytes(&list).map_err(|error| error.to_string())
+        postcard::from_bytes(&list).map_err(|error| unanswered(error.to_string()))
     }
 
     /// Reads a piece of a running task's file.
@@ -34,7 +36,7 @@ impl Workers<'_> {
         (job, task): (JobId, TaskIndex),
         path: &[u8],
         offset: u64,
-    ) -> Result<(FilesChunk, Vec<u8>), String> {
+    ) -> Result<(FilesChunk, Vec<u8>), Refusal> {
         self.pull_files(address, &FilesPull { offset, ..pull_of(job, task) }, path)
     }
 
@@ -45,7 +47,7 @@ impl Workers<'_> {
         address: &str,
         job: Option<JobId>,
         tasks: &[Range<u64>],
-    ) -> Result<(), String> {
+    ) -> Result<(), Refusal> {
         let job_uuid = job.unwrap_or_default().to_wire();
         let ranges = Vec::from_iter(tasks.iter().map(TaskRange::of));
         let request =
@@ -58,10 +60,10 @@ impl Workers<'_> {
         address: &str,
         pull: &FilesPull,
         path: &[u8],
-    ) -> Result<(FilesChunk, Vec<u8>), String> {
+    ) -> Result<(FilesChunk, Vec<u8>), Refusal> {
         self.ask_one(address, encode(pull, &[path]), |record| {
             let opened = record.open::<FilesChunk, 1>();
-            let (chunk, [content]) = opened.map_err(|error| error.to_string())?;
+            let (chunk, [content]) = opened.map_err(|error| unanswered(error.to_string()))?;
             Ok((chunk, content.to_vec()))
         })
     }
@@ -70,15 +72,20 @@ impl Workers<'_> {
         &mut self,
         address: &str,
         request: Vec<u8>,
-        read: impl Fn(&Record<'_>) -> Result<T, String>,
-    ) -> Result<T, String> {
+        read: impl Fn(&Record<'_>) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
         let outcome = self.direct.ask(vec![(address, request)], &mut |_, reply| match reply {
             NodeReply::Record(record) => ReadProgress::Enough(read(record)),
-            NodeReply::Refused(reason) => ReadProgress::Enough(Err(reason.to_owned())),
+            NodeReply::Refused(refusal) => ReadProgress::Enough(Err(refusal.clone())),
             NodeReply::Silence => ReadProgress::All,
         });
-        outcome.unwrap_or_else(|| Err(format!("the worker at {address} does not answer")))
+        outcome
+            .unwrap_or_else(|| Err(unanswered(format!("the worker at {address} does not answer"))))
     }
+}
+
+fn unanswered(text: String) -> Refusal {
+    Refusal::new(ErrorCode::Unavailable, 0, text)
 }
 
 fn pull_of(job: JobId, task: TaskIndex) -> FilesPull {

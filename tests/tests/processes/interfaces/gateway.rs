@@ -106,11 +106,12 @@ fn only_the_owners_token_sees_the_files_of_a_running_task() {
         running=api/v1/jobs/md/tasks/0/running; : >none; remuda token new eve --write >eve
         eventually 'ask bob $running/file | grep -q mine'; ask bob $running | grep -o '"name":"file"'
         for path in $running $running/file 'api/v1/entries?source=job:md/0@now'; do ask eve $path | grep -o 'belongs to\|names a running task'; done
+        for path in $running $running/file; do code eve $path; done
         for token in bob eve; do
             ticket=$(ask $token api/v1/tickets -d "{\"path\": \"/$running/file\"}" | cut -d '"' -f 4)
             ask none "$running/file?ticket=$ticket" | grep -o 'mine\|belongs to'
         done"#,
-        "200\n\"name\":\"file\"\nbelongs to\nbelongs to\nnames a running task\nmine\nbelongs to\n",
+        "200\n\"name\":\"file\"\nbelongs to\nbelongs to\nnames a running task\n403 not_allowed\n403 not_allowed\nmine\nbelongs to\n",
     );
 }
 
