@@ -22,6 +22,7 @@ pub mod checks;
 pub mod config;
 mod crash_reports;
 mod disk_space;
+mod gpus;
 pub mod inputs;
 mod live;
 pub mod logic;

@@ -25,6 +25,7 @@ use super::folder::TaskFolder;
 use super::software::Software;
 use super::startup::DEFAULT_PATH;
 use super::task::Task;
+use crate::gpus::keep_one_variable;
 use crate::inputs::JobInputs;
 use crate::spawn::processes::{OUTPUTS_VARIABLE, PID_FILE};
 use crate::spawn::programs::look_up;
@@ -32,7 +33,7 @@ use crate::spawn::{Command, Spawner};
 
 /// The environment variables that tasks inherit from the worker. Programs from environment modules
 /// need the fifth, and a batch system assigns GPUs through the rest.
-const INHERITED: [&str; 8] = [
+const INHERITED: [&str; 10] = [
     "PATH",
     "HOME",
     "LANG",
@@ -41,6 +42,8 @@ const INHERITED: [&str; 8] = [
     "CUDA_DEVICE_ORDER",
     "CUDA_VISIBLE_DEVICES",
     "ROCR_VISIBLE_DEVICES",
+    "HIP_VISIBLE_DEVICES",
+    "GPU_DEVICE_ORDINAL",
 ];
 
 /// The maximum total size of the arguments. It equals Linux's own cap of three quarters of the
@@ -78,6 +81,7 @@ impl Invocation<'_> {
         };
         let mut environment = shared_environment(self.folder, self.context, self.software);
         environment.extend(self.variables());
+        keep_one_variable(&mut environment, self.task.devices);
         if let Some(step) = self.view.and_then(|view| view.step.as_ref())
             && let Some(path) = environment.get_mut(OsStr::new("PATH"))
         {

@@ -28,7 +28,7 @@ pub(super) struct Environment {
     pub(super) software: Option<Wish>,
     /// An interpreter must not outlive all masters that it knows.
     cluster: String,
-    devices: DeviceVariables,
+    pub(super) devices: DeviceVariables,
     cpu_milli: u32,
     pub(super) memory_bytes: u64,
     pub(super) has_checkpoints: bool,

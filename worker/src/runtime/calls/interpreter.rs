@@ -22,6 +22,7 @@ use super::environment::Environment;
 use super::state::{Folder, Interpreter, ProvidedFile};
 use super::wire::{self, Garbled, Report};
 use crate::cgroup::Cgroup;
+use crate::gpus::keep_one_variable;
 use crate::runtime::cancel::Cancel;
 use crate::runtime::context::RuntimeContext;
 use crate::runtime::disk_watch::DiskWatch;
@@ -85,6 +86,7 @@ impl Interpreter {
         let allowed = environment.has_checkpoints.then(|| made.allow_checkpoints());
         let mut variables = shared_environment(&made, context, software.as_ref());
         variables.extend(environment.variables());
+        keep_one_variable(&mut variables, &environment.devices);
         let mut command = command_in(&made, program.to_owned(), variables);
         let mark = made.add_file("printed");
         let folder = Folder(Some(made));
