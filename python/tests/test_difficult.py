@@ -11,6 +11,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from outside import require
 
 import remuda
 
@@ -99,6 +100,24 @@ def test_a_script_that_resumes_goes_on_from_checkpoints_unless_its_function_has_
     longer, other = script.replace("=0", "=0, time_limit=99"), script.replace("WORD", "other")
     said = [scripts.run(it) for it in (script, script, longer, other, other)]
     assert said == ["1 1", "2 2", "3 3", "1 1", "2 2"]
+
+
+def test_a_call_keeps_its_paths_and_saves_after_a_sigterm_that_its_worker_has_not_sent(client):
+    def work():
+        task = remuda.current_task()
+        if os.path.exists("paths"):
+            (task.outputs / "link").symlink_to(os.path.abspath("paths"))
+            return Path("paths").read_text(), os.getcwd(), task.outputs / "link"
+        signal.signal(signal.SIGTERM, lambda *_: None)
+        Path("paths").write_text(os.getcwd())
+        assert not task.checkpoint()
+        signal.raise_signal(signal.SIGTERM)
+        raise RuntimeError(task.checkpoint())
+
+    first, second, link = client.options(checkpoint="1h", retries=1).submit(work).result()
+    assert link.read_text() == first
+    require("root", os.geteuid() == 0)
+    assert first == second
 
 
 def test_a_saved_link_to_an_argument_works_on_another_worker(tmp_path):

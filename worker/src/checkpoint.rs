@@ -16,6 +16,10 @@ pub const VARIABLE: &str = "REMUDA_CHECKPOINT";
 pub(crate) const SAVED: &str = "saved";
 pub(crate) const NOT_DUE: &str = "not due";
 
+/// A request that may not be due waits this long, so that the times of files tell the earlier writes from
+/// later ones. See `Declined` in `runtime/checkpoints/server.rs`.
+const SETTLING: std::time::Duration = std::time::Duration::from_millis(25);
+
 /// When a task wants its files saved. The value is the byte of the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -26,6 +30,9 @@ pub enum When {
 
 /// Asks for a checkpoint, and waits until it is recorded or found not to be due.
 pub fn request(socket: &Path, when: When) -> io::Result<()> {
+    if when == When::IfDue {
+        std::thread::sleep(SETTLING);
+    }
     let mut stream = by_short_path(socket, |path| UnixStream::connect(path))?;
     let mut reply = String::new();
     stream.write_all(&[when as u8])?;

@@ -3,15 +3,18 @@
 //! A worker with a full disk accepts no tasks until space is free again, because each would waste
 //! one of its limited attempts. The worker still delivers the results that it has in memory.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use mount::CacheAccess;
+use node::clock::Clock;
+use parking_lot::Mutex;
 use proto::limits::{STREAM_BYTES, TASK_RESTART_BYTES, TASK_START_BYTES};
 use proto::status::Cause;
-use proto::time::Duration;
+use proto::time::{Duration, Instant};
 
 use crate::logic::verdict::Disk;
 
@@ -30,6 +33,12 @@ const NOTHING_FILES: u64 = 16;
 
 /// A task that takes this many times the size of the cache would not have been saved by its room.
 const CACHE_FACTOR: u64 = 16;
+
+/// The cache has at most one file for this many of its bytes.
+const CACHE_FILE_BYTES: u64 = 4 << 10;
+
+/// The time in which the tasks that one full disk has hit come to their ends (estimated).
+const AFTERMATH: Duration = Duration::from_secs(2);
 
 /// The maximum number of entries visited to measure a folder.
 const ENTRIES: usize = 100_000;
@@ -122,8 +131,6 @@ impl FoundCache {
 pub(crate) struct DiskUse<'a> {
     /// Its folder and its temporary folder.
     pub(crate) own: [&'a Path; 2],
-    /// The folder with those of all tasks.
-    pub(crate) all: &'a Path,
     pub(crate) cache: Option<&'a FoundCache>,
     /// True if the disk was found full while the task ran.
     pub(crate) was_full: bool,
@@ -133,14 +140,30 @@ pub(crate) struct DiskUse<'a> {
 
 impl DiskUse<'_> {
     /// Finds out who has filled the disk. If others have, empties the cache for the next attempt.
-    pub(crate) fn examine(&self) -> Disk {
-        let was_full = self.was_full || is_full(self.all);
+    pub(crate) fn examine(&self, last: &LastCensus, clock: Clock) -> Disk {
+        // The lock also keeps other failed tasks from clearing their folders during a census.
+        let mut last = last.0.lock();
+        let is_still_full = is_full(self.own[0]);
+        let is_of_this_time = |census: &Census| {
+            clock.now().since(census.taken) < AFTERMATH || self.was_full && !is_still_full
+        };
+        let shared = last.as_mut().filter(|census| is_of_this_time(census));
+        let mut share = shared.and_then(|census| census.take_share(self.own));
+        let was_full = self.was_full || is_still_full || share.is_some();
         // If the cache has shrunk, the disk may have been full between two looks.
         if !was_full && !self.cache.is_some_and(FoundCache::has_shrunk) {
             return Disk::HadRoom;
         }
+        if share.is_none() {
+            let mut census = Census::take(self.own, clock);
+            share = census.take_share(self.own);
+            if is_still_full {
+                *last = Some(census);
+            }
+        }
+        drop(last);
         let cached_bytes = self.cache.map_or(0, |cache| cache.bytes);
-        if took_most(self.own, self.all, cached_bytes) && !self.is_too_small() {
+        if share.is_some_and(|share| share.is_to_blame(cached_bytes, self.writes_elsewhere)) {
             return if was_full { Disk::FilledByTask } else { Disk::HadRoom };
         }
         if let Some(cache) = self.cache {
@@ -148,30 +171,115 @@ impl DiskUse<'_> {
         }
         Disk::FilledByOthers
     }
+}
 
-    /// Returns true if the disk is still full, although the task has far less than was free at its start.
-    fn is_too_small(&self) -> bool {
-        let lacks_bytes =
-            FreeSpace::on_disk_of(self.all).is_some_and(|left| left.bytes < NOTHING_BYTES);
-        let own_bytes = || Usage::of(self.own).bytes;
-        lacks_bytes && !self.writes_elsewhere && own_bytes() < TASK_START_BYTES / 2
+/// A worker's census of the last time that its disk was full. All tasks that fail then are judged by it:
+/// a later look would miss the folders that are cleared already.
+#[derive(Debug, Default)]
+pub(crate) struct LastCensus(Mutex<Option<Census>>);
+
+/// What a disk lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scarce {
+    Bytes,
+    Files,
+}
+
+/// How much of the scarce thing the folders of all tasks had at one moment.
+#[derive(Debug)]
+struct Census {
+    taken: Instant,
+    scarce: Scarce,
+    was_full: bool,
+    /// Those of the tasks that are not judged yet.
+    amounts: BTreeMap<PathBuf, u64>,
+    total: u64,
+    least_of_largest: u64,
+}
+
+impl Census {
+    /// Measures a task's folders, and all those beside them.
+    fn take(own: [&Path; 2], clock: Clock) -> Census {
+        let lacks_files = FreeSpace::on_disk_of(own[0])
+            .is_some_and(|left| left.files < FEW_FILES && left.bytes >= NOTHING_BYTES);
+        let scarce = if lacks_files { Scarce::Files } else { Scarce::Bytes };
+        let was_full = is_full(own[0]);
+        let listings = own.into_iter().filter_map(|folder| fs::read_dir(folder.parent()?).ok());
+        let mut amounts = BTreeMap::new();
+        for entry in listings.flatten().flatten() {
+            let usage = Usage::of([&*entry.path()]);
+            amounts.insert(entry.path(), if lacks_files { usage.file_count } else { usage.bytes });
+        }
+        Census {
+            taken: clock.now(),
+            scarce,
+            was_full,
+            total: amounts.values().sum(),
+            least_of_largest: least_of_largest(amounts.values().copied().collect()),
+            amounts,
+        }
+    }
+
+    /// Returns `None` if the task began after the census. The folder of an interpreter is judged only once.
+    fn take_share(&mut self, own: [&Path; 2]) -> Option<Share> {
+        let amount = self.amounts.remove(own[0])? + self.amounts.remove(own[1]).unwrap_or(0);
+        Some(Share {
+            scarce: self.scarce,
+            was_full: self.was_full,
+            amount,
+            of_others: self.total - amount,
+            is_among_largest: amount >= self.least_of_largest,
+        })
     }
 }
 
-/// Returns true if a task's `own` folders take at least as much as the other task folders in `all`, and
-/// far more than the `cached_bytes` that it could have had too.
-fn took_most(own: [&Path; 2], all: &Path, cached_bytes: u64) -> bool {
-    let others = fs::read_dir(all).into_iter().flatten().flatten().map(|entry| entry.path());
-    let others =
-        others.filter(|path| !own.contains(&&**path)).map(|path| Usage::of([&*path]).bytes);
-    let others = others.fold(0, u64::saturating_add).max(cached_bytes * CACHE_FACTOR);
-    Usage::of(own).bytes >= others
+/// Returns the smallest of the fewest amounts that together make half of all.
+fn least_of_largest(mut amounts: Vec<u64>) -> u64 {
+    let half = amounts.iter().sum::<u64>().div_ceil(2);
+    amounts.sort_unstable();
+    let mut sum = 0;
+    for amount in amounts.into_iter().rev() {
+        sum += amount;
+        if sum >= half {
+            return amount;
+        }
+    }
+    0
+}
+
+/// One task's part of a [`Census`].
+#[derive(Clone, Copy, Debug)]
+struct Share {
+    scarce: Scarce,
+    was_full: bool,
+    amount: u64,
+    of_others: u64,
+    is_among_largest: bool,
+}
+
+impl Share {
+    /// `cached_bytes` are those of the cache at the task's start, whose room it could have had too.
+    fn is_to_blame(self, cached_bytes: u64, writes_elsewhere: bool) -> bool {
+        let (at_start, of_cache) = match self.scarce {
+            Scarce::Bytes => (TASK_START_BYTES, cached_bytes * CACHE_FACTOR),
+            Scarce::Files => (FEW_FILES, cached_bytes / CACHE_FILE_BYTES),
+        };
+        if self.amount < of_cache {
+            false
+        } else if self.amount >= at_start / 2 {
+            self.is_among_largest
+        } else {
+            // It has far less than was free at its start, so it can only have filled the disk with other files.
+            self.amount >= self.of_others && (writes_elsewhere || !self.was_full)
+        }
+    }
 }
 
 /// What some folders hold.
 #[derive(Default)]
 pub(crate) struct Usage {
     pub(crate) bytes: u64,
+    file_count: u64,
     /// The time of day of the last write.
     pub(crate) last_change: Duration,
     /// True if there were too many entries to look at all.
@@ -191,6 +299,7 @@ impl Usage {
                 usage.last_change = usage.last_change.max(Duration(micros.cast_unsigned()));
                 usage.bytes = usage.bytes.saturating_add(entry.blocks() * 512);
             });
+            usage.file_count += count as u64;
             usage.is_partial |= count > ENTRIES;
         }
         usage
@@ -233,11 +342,28 @@ mod tests {
         fs::write(few.join("file"), vec![1; 10_000]).unwrap();
         fs::write(much.join("a/b/file"), vec![1; 1_000_000]).unwrap();
         std::os::unix::fs::symlink(&much, few.join("link")).unwrap();
-        assert!(took_most([&much, Path::new("")], place.path(), 0));
-        assert!(!took_most([&few, Path::new("")], place.path(), 0));
-        // A task that runs alone is always to blame.
+        let mut census = Census::take([&few, Path::new("")], Clock::start());
+        // The census outlasts the folder.
         fs::remove_dir_all(&much).unwrap();
-        assert!(took_most([&few, Path::new("")], place.path(), 0));
+        let mut is_to_blame = |folder| {
+            census.take_share([folder, Path::new("")]).map(|share| share.is_to_blame(0, false))
+        };
+        assert_eq!(is_to_blame(&much), Some(true));
+        assert_eq!(is_to_blame(&few), Some(false));
+        assert_eq!(is_to_blame(&few), None);
+    }
+
+    #[test]
+    fn the_largest_writers_are_those_that_together_have_half() {
+        for (amounts, least) in [
+            (&[1, 90, 1][..], 90),
+            (&[1, 25, 25, 25, 25], 25),
+            (&[40, 1, 30, 20, 10], 30),
+            (&[60, 40], 60),
+            (&[], 0),
+        ] {
+            assert_eq!(least_of_largest(amounts.to_vec()), least, "{amounts:?}");
+        }
     }
 
     #[test]

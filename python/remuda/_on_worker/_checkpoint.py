@@ -14,13 +14,19 @@ from .._errors import ClusterError
 VARIABLE = "REMUDA_CHECKPOINT"
 
 _is_ending = False
+# The pipe into which Python writes the number of each signal, whatever its handler.
+_signals: int | None = None
+_was_signalled = False
 # The page faults of the children that had ended at the last request.
 _child_faults = 0
 
 
 def defer_sigterm() -> None:
     """Lets the call go on to its next checkpoint after SIGTERM, unless it has a handler of its own."""
+    global _signals
     signal.signal(signal.SIGTERM, _note_end)
+    _signals, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
     # A pool ends its children with SIGTERM.
     os.register_at_fork(after_in_child=_stop_deferring)
 
@@ -31,6 +37,15 @@ def _note_end(*_: object) -> None:
     # A batch system signals all processes, so a child may have left its step half done.
     if _has_had_children():
         os._exit(128 + signal.SIGTERM)
+
+
+def _has_got_sigterm() -> bool:
+    """The worker may not know it: a batch system signals the processes one after the other."""
+    global _was_signalled
+    with contextlib.suppress(OSError):
+        while _signals is not None and (numbers := os.read(_signals, 4096)):
+            _was_signalled |= signal.SIGTERM in numbers
+    return _is_ending or _was_signalled
 
 
 def _has_had_children() -> bool:
@@ -47,6 +62,7 @@ def _count_child_faults() -> int:
 
 
 def _stop_deferring() -> None:
+    signal.set_wakeup_fd(-1)
     if signal.getsignal(signal.SIGTERM) is _note_end:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
@@ -72,7 +88,7 @@ def request(now: bool, flush: Callable[[], None]) -> bool:
     if not path:
         return False
     flush()
-    reply = _ask(path, b"n" if now or _is_ending else b"d")
+    reply = _ask(path, b"n" if now or _has_got_sigterm() else b"d")
     if reply not in ("saved", "not due"):
         raise ClusterError(f"cannot save a checkpoint: {reply or 'the worker has stopped'}")
     if reply == "saved" and _is_ending:

@@ -200,7 +200,13 @@ impl CommandRuntime {
         // The worker's own searches of the folder would count too.
         stage.sources.mirror.as_ref().map(Mirror::listed);
         if matches!(ended.end, End::Failed { .. }) {
-            around.disk = folder.examine_disk(task, ended.was_full, cache.as_ref());
+            around.disk = folder.examine_disk(
+                task,
+                ended.was_full,
+                cache.as_ref(),
+                &context.census,
+                self.clock,
+            );
         }
         // A full disk must not pass for the verdict of a filter.
         if let Some(step) = stage.sources.step.as_mut().filter(|_| around.disk == Disk::HadRoom) {

@@ -29,6 +29,7 @@ use super::startup::Startup;
 use super::storage_view::StorageView;
 use super::task::{Ending, Task};
 use super::uploads::Uploads;
+use crate::disk_space::LastCensus;
 use crate::inputs::Inputs;
 use crate::logic::job::JobSpec;
 use crate::running::Running;
@@ -61,6 +62,7 @@ pub struct RuntimeContext {
     pub(crate) uploads: Uploads,
     pub(crate) storage: Arc<StorageView>,
     pub(crate) contact: Arc<Contact>,
+    pub(super) census: Arc<LastCensus>,
     pub(super) warned_jobs: WarnedJobs,
     pub(crate) spare_copies: Arc<SpareCopies>,
     /// Set if the worker is a child of `remuda run`.
@@ -121,6 +123,7 @@ impl RuntimeContext {
             last_unfit: Arc::default(),
             told: Arc::default(),
             contact: Arc::default(),
+            census: Arc::default(),
             spare_copies: Arc::new(SpareCopies::new(clock, client.clone(), spawner.folder())),
             warned_jobs: WarnedJobs::default(),
             attachment: None,

@@ -21,7 +21,7 @@ use super::removal::{PRIVATE, remove_folder};
 use super::shown_inputs::ShownInputs;
 use super::streams::{MASKED, Stream};
 use super::task::Task;
-use crate::disk_space::{DiskUse, FoundCache};
+use crate::disk_space::{DiskUse, FoundCache, LastCensus};
 use crate::logic::verdict::Disk;
 use crate::secrets::Secrets;
 use crate::spawn::processes::PID_FILE;
@@ -295,15 +295,16 @@ impl TaskFolder {
         task: &Task<'_>,
         was_full: bool,
         cache: Option<&FoundCache>,
+        census: &LastCensus,
+        clock: node::clock::Clock,
     ) -> Disk {
         let used = DiskUse {
             own: [self.path(), self.temporary()],
-            all: self.path.parent().unwrap_or(&self.path),
             cache,
             was_full,
             writes_elsewhere: matches!(task.spec.options.start, Start::InPlace(_)),
         };
-        used.examine()
+        used.examine(census, clock)
     }
 
     /// Prepares for the next call of an interpreter, which begins with empty streams.

@@ -116,15 +116,16 @@ impl Setup {
         if options.fills_inputs {
             own.add_paths(task.spec, &inputs, &mut places);
         }
-        let stable_paths =
-            options.autosaves.then(|| StablePaths::of(folder, &inputs, view, &own)).flatten();
+        let mut stable_paths = None;
         let mut resumed = None;
         if let Some(mut checkpoint) = checkpoint {
             folder.allow_checkpoints()?;
             checkpoint.surroundings.add_places(own.paths());
             checkpoint.surroundings.add_places(stage.sources.step.iter().map(|step| &*step.root));
             checkpoint.surroundings.add_places([&*inputs]);
-            checkpoint.surroundings.add_places(stable_paths.iter().flat_map(StablePaths::paths));
+            let paths = StablePaths::of(folder, &inputs, view, &own);
+            checkpoint.surroundings.add_places(paths.paths());
+            stable_paths = paths.provided();
             resumed = Some(checkpoint.restore(&context.client, folder, cancel)?);
         }
         stage.show_step_inputs(task.spec, folder, cancel)?;

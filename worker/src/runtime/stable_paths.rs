@@ -1,4 +1,4 @@
-//! Gives a task with `--autosave` the same paths in each attempt. Programs such as GROMACS keep them in
+//! Gives a task with checkpoints the same paths in each attempt. Programs such as GROMACS keep them in
 //! their restart files.
 //!
 //! The task's root gets a second path for each of its folders. The worker goes on using the first.
@@ -9,7 +9,7 @@ use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use proto::limits::TREE_DEPTH;
 
@@ -20,6 +20,7 @@ use crate::inputs::JobInputs;
 use crate::spawn::{Command, Spawner, has_mount_namespaces};
 
 const ROOT: &str = "/remuda";
+const TASK: &str = "task";
 
 pub(super) const UNSTABLE: &str = "this worker has no mount namespaces, so the task's folder has \
     another path in each attempt: give the program relative paths";
@@ -29,15 +30,23 @@ pub(super) const UNSTABLE: &str = "this worker has no mount namespaces, so the t
 pub(super) struct StablePaths(Vec<(PathBuf, PathBuf)>);
 
 impl StablePaths {
-    /// Returns `None` if this worker cannot provide them. `inputs` is the task's `$REMUDA_INPUTS`.
+    pub(super) fn of_folder(folder: &TaskFolder) -> StablePaths {
+        StablePaths(vec![pair(folder.path(), TASK), pair(folder.short_temporary(), "tmp")])
+    }
+
+    /// Returns `None` for an interpreter without checkpoints, and if this worker cannot provide the paths.
+    pub(super) fn of_call(folder: &TaskFolder) -> Option<StablePaths> {
+        if folder.has_checkpoints { StablePaths::of_folder(folder).provided() } else { None }
+    }
+
+    /// `inputs` is the task's `$REMUDA_INPUTS`.
     pub(super) fn of(
         folder: &TaskFolder,
         inputs: &Path,
         view: Option<&JobInputs>,
         own: &PerTaskInputs,
-    ) -> Option<StablePaths> {
-        let pair = |real: &Path, name: &str| (real.to_owned(), Path::new(ROOT).join(name));
-        let mut pairs = vec![pair(folder.path(), "task"), pair(folder.short_temporary(), "tmp")];
+    ) -> StablePaths {
+        let StablePaths(mut pairs) = StablePaths::of_folder(folder);
         // Those of a flow's task lie in its working folder.
         pairs.extend((!inputs.starts_with(folder.scratch())).then(|| pair(inputs, "inputs")));
         pairs.extend(view.filter(|it| !it.results.is_empty()).map(|it| pair(&it.parts, "parts")));
@@ -51,11 +60,17 @@ impl StablePaths {
             let stable = stable.join(real.file_name().unwrap_or_default());
             pairs.push((real, stable));
         }
-        has_mount_namespaces().then_some(StablePaths(pairs))
+        StablePaths(pairs)
     }
 
+    /// Returns `None` if this worker cannot provide the paths.
+    pub(super) fn provided(self) -> Option<StablePaths> {
+        has_mount_namespaces().then_some(self)
+    }
+
+    /// Returns the paths that the task sees. Its attempts may run on workers of both kinds.
     pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
-        self.0.iter().map(|(_, stable)| stable.as_path())
+        self.0.iter().map(|(real, stable)| if has_mount_namespaces() { &**stable } else { &**real })
     }
 
     /// Puts the stable paths into a command, and returns the spawner that provides them.
@@ -83,7 +98,7 @@ impl StablePaths {
                 let entries = fs::read_dir(&path).into_iter().flatten().flatten();
                 open.extend(entries.map(|entry| (entry.path(), depth + 1)));
             } else if state.is_symlink()
-                && let Some(target) = self.real(&fs::read_link(&path)?)
+                && let Some(target) = self.corrected(folder.path(), &path)?
             {
                 fs::remove_file(&path)?;
                 symlink(target, &path)?;
@@ -93,11 +108,46 @@ impl StablePaths {
         Ok(())
     }
 
+    /// Returns the target that a link needs outside of the task's root, if that is another one.
+    fn corrected(&self, folder: &Path, link: &Path) -> io::Result<Option<PathBuf>> {
+        let target = fs::read_link(link)?;
+        let inside = link.strip_prefix(folder).unwrap_or(link).as_os_str().as_bytes();
+        let seen =
+            outside_target(&seen_folder(folder), inside, target.as_os_str().as_bytes().to_vec());
+        let seen = Path::new(OsStr::from_bytes(&seen));
+        Ok(self.real(seen).or_else(|| (seen != target).then(|| seen.to_owned())))
+    }
+
     fn real(&self, path: &Path) -> Option<PathBuf> {
         self.0.iter().find_map(|(real, stable)| {
             Some(real.components().chain(path.strip_prefix(stable).ok()?.components()).collect())
         })
     }
+}
+
+/// Returns the path at which a task with checkpoints sees its folder.
+pub(super) fn seen_folder(real: &Path) -> PathBuf {
+    if has_mount_namespaces() { pair(real, TASK).1 } else { real.to_owned() }
+}
+
+/// Returns the target of the link at `path` of a task's folder. A relative one that leaves the folders
+/// in there becomes absolute, because it depends on the place of `folder`.
+pub(super) fn outside_target(folder: &Path, path: &[u8], target: Vec<u8>) -> Vec<u8> {
+    let mut reached: PathBuf = folder.join(OsStr::from_bytes(path));
+    reached.pop();
+    let mut parts = Path::new(OsStr::from_bytes(&target)).components().peekable();
+    while parts.next_if_eq(&Component::ParentDir).is_some() {
+        reached.pop();
+    }
+    if reached.starts_with(folder) && reached != folder {
+        return target;
+    }
+    reached.extend(parts);
+    reached.into_os_string().into_encoded_bytes()
+}
+
+fn pair(real: &Path, name: &str) -> (PathBuf, PathBuf) {
+    (real.to_owned(), Path::new(ROOT).join(name))
 }
 
 /// Returns a text in which each first path of the pairs has become the second.

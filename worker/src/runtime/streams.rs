@@ -78,10 +78,33 @@ impl Stream {
     }
 }
 
-/// Returns nameless copies of all that the task in `folder` has printed so far, cut and masked as at its end.
-pub(super) fn copy_streams(folder: &Path, secrets: &Secrets) -> io::Result<[File; 2]> {
+/// The bytes of standard output and of standard error.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StreamLengths {
+    stdout: u64,
+    stderr: u64,
+}
+
+pub(super) const WHOLE_STREAMS: StreamLengths =
+    StreamLengths { stdout: u64::MAX, stderr: u64::MAX };
+
+/// Measures all that the task in `folder` has printed so far.
+pub(super) fn stream_lengths(folder: &Path) -> io::Result<StreamLengths> {
+    let length = |name: &str| {
+        await_copying(&folder.join(name))?;
+        io::Result::Ok(folder.join(name).symlink_metadata()?.len())
+    };
+    Ok(StreamLengths { stdout: length("stdout")?, stderr: length("stderr")? })
+}
+
+/// Returns nameless copies of the first bytes that the task in `folder` has printed, cut and masked as at its end.
+pub(super) fn copy_streams(
+    folder: &Path,
+    lengths: StreamLengths,
+    secrets: &Secrets,
+) -> io::Result<[File; 2]> {
     let path = folder.join("copied-stream");
-    let copy = |name: &str, is_whole: bool| -> io::Result<(File, bool)> {
+    let copy = |name: &str, most: u64, is_whole: bool| -> io::Result<(File, bool)> {
         await_copying(&folder.join(name))?;
         let mut copy = File::options()
             .read(true)
@@ -91,7 +114,8 @@ pub(super) fn copy_streams(folder: &Path, secrets: &Secrets) -> io::Result<[File
             .mode(0o600)
             .open(&path)?;
         let mut stream = Stream::default();
-        match open_if_longer(&folder.join(name), 0)? {
+        match open_if_longer(&folder.join(name), 0)?.map(|(file, length)| (file, length.min(most)))
+        {
             Some((file, length)) if is_whole || length <= STREAM_BYTES => {
                 _ = io::copy(&mut file.take(length), &mut copy)?
             }
@@ -109,9 +133,11 @@ pub(super) fn copy_streams(folder: &Path, secrets: &Secrets) -> io::Result<[File
         fs::remove_file(&path).map(|()| (copy, is_masked))
     };
     // A part of a copy must not keep the disk full.
-    let copy = |name, is_whole| copy(name, is_whole).inspect_err(|_| _ = fs::remove_file(&path));
-    let (stdout, is_masked) = copy("stdout", true)?;
-    let (stderr, _) = copy("stderr", false)?;
+    let copy = |name, most, is_whole| {
+        copy(name, most, is_whole).inspect_err(|_| _ = fs::remove_file(&path))
+    };
+    let (stdout, is_masked) = copy("stdout", lengths.stdout, true)?;
+    let (stderr, _) = copy("stderr", lengths.stderr, false)?;
     if is_masked {
         stderr.write_all_at(
             format!("{NOTICE_PREFIX}{}\n", write_notice(Code::MaskedSecret, MASKED)).as_bytes(),

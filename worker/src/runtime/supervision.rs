@@ -90,6 +90,8 @@ pub(super) struct Supervision<'a> {
     running: Running,
     phase: Phase,
     started: Instant,
+    /// The time for which the worker has frozen the task. It does not count against the time limit.
+    frozen: Duration,
     sample_due: Instant,
     memory: Memory<'a>,
     hit_process_limit: bool,
@@ -119,6 +121,7 @@ impl<'a> Supervision<'a> {
             running,
             phase: Phase::Running,
             started: now,
+            frozen: Duration::ZERO,
             sample_due: now + SAMPLE,
             memory: Memory::new(task.memory_bytes, cgroup),
             hit_process_limit: false,
@@ -142,27 +145,32 @@ impl<'a> Supervision<'a> {
         let ended = self.follow(folder, wake, saver.as_deref_mut(), reads);
         if let Some(saver) = saver {
             saver.watch(None);
-            if ended.as_ref().is_ok_and(|ended| self.has_stopped_cleanly(ended)) {
+            let has_no_processes = ended.as_ref().is_ok_and(|ended| ended.left_no_processes);
+            if has_no_processes && self.saves_at_end(saver, folder) {
                 saver.save_at_end();
             }
         }
         ended
     }
 
-    /// Returns true if a task with `--autosave` was told to stop, and has ended within its grace.
-    fn has_stopped_cleanly(&self, ended: &Ended) -> bool {
-        if !self.task.spec.options.autosaves || !ended.left_no_processes {
-            return false;
+    /// Returns true if the files that a task has left must be saved. With `--autosave`, it must have been told
+    /// to stop, and have ended within its grace.
+    fn saves_at_end(&self, saver: &Saver, folder: &TaskFolder) -> bool {
+        if !self.task.spec.options.autosaves {
+            return saver.owes_save(folder) && self.is_worker_signalled();
         }
         match self.phase {
             Phase::Stopping { cause, .. } => matches!(cause, Cause::Cancelled | Cause::TimeLimit),
             Phase::Killed { .. } => false,
-            Phase::Running => {
-                let clock = self.context.clock;
-                self.cancel.wait(clock, clock.now() + SIGNAL_DELAY);
-                self.cancel.is_stopping()
-            }
+            Phase::Running => self.is_worker_signalled(),
         }
+    }
+
+    /// Returns true if the worker is stopping, or gets its signal within a moment.
+    fn is_worker_signalled(&self) -> bool {
+        let clock = self.context.clock;
+        self.cancel.wait(clock, clock.now() + SIGNAL_DELAY);
+        self.cancel.is_stopping()
     }
 
     fn follow(
@@ -235,6 +243,7 @@ impl<'a> Supervision<'a> {
                     let now = self.context.clock.now();
                     self.sample(now, folder)?;
                     if let Some(saver) = &mut saver {
+                        self.frozen = saver.frozen_time();
                         saver.attend(self.cancel, || {
                             self.measure(None);
                             self.excess().is_none()
@@ -286,7 +295,8 @@ impl<'a> Supervision<'a> {
     }
 
     fn time_limit(&self) -> Option<Instant> {
-        Some(self.started + self.cancel.time_limit(self.task.spec.description.time_limit)?)
+        let limit = self.cancel.time_limit(self.task.spec.description.time_limit)?;
+        Some(self.started + self.frozen + limit)
     }
 
     fn timeout(&self) -> Duration {

@@ -102,7 +102,7 @@ impl Process {
         let Ok(environment) = std::fs::read(format!("/proc/{}/environ", self.pid)) else {
             return false;
         };
-        // With `--autosave`, only the second has the path that the worker knows.
+        // With checkpoints, only the second has the path that the worker knows.
         [OUTPUTS_VARIABLE, crate::checkpoint::VARIABLE].iter().any(|name| {
             let prefix = [name.as_bytes(), b"=", folder.as_os_str().as_bytes(), b"/"].concat();
             environment.split(|&byte| byte == 0).any(|variable| variable.starts_with(&prefix))

@@ -3,7 +3,7 @@
 use cluster_tests::needs::{Need, has};
 use rustix::process::Signal;
 
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, Frozen};
 use crate::support::lab::{Equipment, Lab};
 
 #[test]
@@ -32,6 +32,20 @@ END
          remuda logs last --stderr",
         "given\n",
     );
+}
+
+#[test]
+fn frozen_time_does_not_count_against_the_time_limit() {
+    let lab = Lab::start(1, Equipment::default());
+    lab.site.ok(
+        r#"chmod 777 .; remuda submit --checkpoint 1s --autosave --time-limit 5s --env HERE=$PWD -- \
+           sh -c 'touch $HERE/started; until test -e $HERE/go; do date +%N >state; sleep 0.1; done'
+           until test -e started; do sleep 0.1; done"#,
+    );
+    let storage = Frozen::freeze(lab.site.pid("storage-1"));
+    lab.site.ok("sleep 6; touch go");
+    drop(storage);
+    lab.site.ok("remuda wait last");
 }
 
 #[test]

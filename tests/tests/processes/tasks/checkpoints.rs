@@ -70,6 +70,29 @@ fn a_task_gets_its_whole_grace_period_before_its_worker_ends() {
 }
 
 #[test]
+fn a_save_after_sigterm_counts_if_the_worker_is_signalled_later() {
+    let script = r#"chmod 777 .; remuda submit --checkpoint 1h --time-request 1s --env HERE=$PWD -- sh -c 'cat told && exit
+            trap "echo warned >told; remuda checkpoint; echo dropped; kill $(cat $HERE/worker); exit 143" TERM
+            echo $$ >$HERE/task; while :; do sleep 0.1; done' >&2
+        serve() { REMUDA_NODE_DATA=own$1 REMUDA_WORKER_USER=$(id -u) exec remuda serve worker --cluster .remuda 2>>log; }
+        mkfifo worker task; serve 1 & first=$!; trap 'kill $(jobs -p); wait' EXIT
+        echo $first >worker; kill $(cat task); wait $first || true; remuda tasks last | grep -q file:
+        serve 2 & remuda wait last; remuda logs last --stdout"#;
+    without_workers().prints(script, "warned\n");
+}
+
+#[test]
+fn a_task_has_the_same_paths_in_each_attempt() {
+    let script = r#"echo given >data; run --checkpoint 0 --retries 1 --input data -- sh -c '
+            test -e paths && ln -sr $REMUDA_INPUTS/data $REMUDA_OUTPUTS/link && exec cat "$(cat paths)"
+            echo found >$REMUDA_OUTPUTS/early; echo $REMUDA_OUTPUTS/early >paths; remuda checkpoint; exit 1'
+        remuda cat job:last/0/link"#;
+    if has(Need::Root) {
+        Cluster::small().prints(script, "found\ngiven\n");
+    }
+}
+
+#[test]
 fn the_next_attempt_finds_its_folder_as_it_was_and_earlier_files_count_as_made() {
     let script = r#"mkdir w in; echo kept >w/kept.txt; echo gone >w/gone; echo old >w/changed.txt; echo shared >data; echo own >in/0
         remuda put in in >&2

@@ -466,6 +466,28 @@ fn a_full_disk_fails_the_task_that_filled_it_and_delays_the_others() {
 }
 
 #[test]
+fn tasks_that_use_up_bytes_or_inodes_fail_and_their_neighbour_gets_done() {
+    if !has(Need::Root) {
+        return;
+    }
+    let (cluster, reported) = workerless();
+    let disk = SmallDisk::mount(cluster.place().join("disk"), "128m,nr_inodes=5000");
+    let worker = Worker::start(&cluster, &disk.folder().join("worker"), "slots = 5", None);
+    let writes = format!("set -e; until test -e {reported}/go; do echo >f; rm f; sleep 0.02; done");
+    let quiet = submit(&cluster, &[], &writes);
+    for (tasks, greedy) in [("0-3", "yes >out"), ("0-0", "seq 9000 | xargs touch 2>/dev/null")] {
+        let job = ended(&cluster, &submit(&cluster, &["--array", tasks], greedy));
+        // Each time, at least the largest one fails.
+        assert!(job["done"] == 0 && job["lost_attempts"].as_u64() <= Some(6), "{job}");
+        let listed = cluster.run(&["tasks", job["id"].as_str().expect("a UUID")]).stdout;
+        assert!(listed.lines().skip(1).all(|line| line.contains("disk")), "{listed}");
+    }
+    fs::write(format!("{reported}/go"), "").expect("tell it");
+    assert_eq!(outcome(&cluster, &quiet), is("done", 0, ""));
+    drop(worker);
+}
+
+#[test]
 fn a_worker_without_fuse_or_cgroups_materialises_and_says_so() {
     if !has(Need::Root) {
         return;

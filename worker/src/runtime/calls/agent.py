@@ -121,9 +121,9 @@ class Agent:
         self.progress = os.environ["REMUDA_PROGRESS"]
         # Set this to have the worker collect the folder of outputs after the call.
         self.has_outputs = False
-        # Set this to make the current call the interpreter's last. Workers before 0.5.0 ignore it.
+        # Set this to make the current call the interpreter's last.
         self.is_spent = False
-        # The secret texts, the longest first. Workers of release 0.2.0 lack this.
+        # The secret texts, the longest first.
         self.hidden: list[bytes] = []
         # Counts calls; it is odd while the worker answers requests.
         self._serial = 0
@@ -183,7 +183,7 @@ class Agent:
     def results(self, job: str, start: int, end: int) -> list[dict[str, Any]]:
         """Returns the files of task `start` of another job, and of some tasks up to `end`.
 
-        A file is its bytes, or the arguments for `path`. Needs a worker after release 0.2.0.
+        A file is its bytes, or the arguments for `path`.
         """
         with self._lock:
             reply = self._ask(
@@ -206,7 +206,7 @@ class Agent:
         return tasks
 
     def keep_children(self) -> None:
-        """Lets the present child processes outlive calls. Needs a worker after release 0.3.0."""
+        """Lets the present child processes outlive calls."""
         self._kept_children = children()
 
     def lend(self) -> int:
@@ -388,7 +388,7 @@ class Agent:
         os.fchdir(self._scratch)
 
     def flush(self) -> None:
-        """Writes what C, the streams and their replacements hold. Needs a worker after release 0.3.0."""
+        """Writes what C, the streams and their replacements hold."""
         self._flush_c()
         used: list[Any] = [
             *self._streams,

@@ -30,6 +30,7 @@ use crate::runtime::error::RunError;
 use crate::runtime::folder::TaskFolder;
 use crate::runtime::invocation::{command_in, shared_environment};
 use crate::runtime::memory::{Excess, Memory};
+use crate::runtime::stable_paths::StablePaths;
 use crate::runtime::supervision::{SAMPLE, timespec};
 use crate::spawn::{Answer, ReportStart};
 
@@ -88,6 +89,7 @@ impl Interpreter {
         variables.extend(environment.variables());
         keep_one_variable(&mut variables, &environment.devices);
         let mut command = command_in(&made, program.to_owned(), variables);
+        let stable_paths = StablePaths::of_call(&made);
         let mark = made.add_file("printed");
         let folder = Folder(Some(made));
         allowed.transpose()?;
@@ -116,6 +118,8 @@ impl Interpreter {
             software.enclose(&mut command, &environment.variables(), spawner, &agent)
         });
         let spawner = enclosed.as_ref().unwrap_or(spawner);
+        let with_paths = stable_paths.map(|paths| paths.enclose(&mut command, spawner));
+        let spawner = with_paths.as_ref().unwrap_or(spawner);
         let running =
             spawner.spawn_with(command, entrance, Some(theirs.as_fd()), ReportStart::Yes)?;
         Ok(Interpreter {

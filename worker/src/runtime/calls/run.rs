@@ -40,9 +40,11 @@ use crate::runtime::error::RunError;
 use crate::runtime::invocation::progress;
 use crate::runtime::listing::{Private, Sources};
 use crate::runtime::read_wait::patiently;
+use crate::runtime::stable_paths::StablePaths;
 use crate::runtime::supervision::{EXIT_KILLED, SAMPLE};
 use crate::runtime::task::{Ending, RemainingTasks, Task};
 use crate::runtime::{name_of, outputs};
+use crate::spawn::Frozen;
 
 /// The time from sending a batch to its deadline: twice the length of a piece.
 const BATCH: Duration = Duration::from_millis(10);
@@ -162,7 +164,9 @@ impl<'a> Run<'a> {
     ) -> Result<(), RunError> {
         if interpreter.environment.has_checkpoints {
             let folder = interpreter.folder();
-            let fresh = Resumed::fresh(&self.task, Surroundings::new(folder.places()), None)?;
+            let mut surroundings = Surroundings::new(folder.places());
+            surroundings.add_places(StablePaths::of_folder(folder).paths());
+            let fresh = Resumed::fresh(&self.task, surroundings, None)?;
             let mut resumed = fresh.restore(&self.context.client, folder, self.cancel)?;
             let note = resumed.note.take();
             self.saver = Some((
@@ -621,7 +625,13 @@ impl<'a> Run<'a> {
         if let End::Failed { cause, .. } = end {
             self.context.inputs.remount_if_broken();
             let was_full = self.disk.was_full || cause == Cause::DiskFull;
-            disk = interpreter.folder().examine_disk(&self.task, was_full, self.cache.as_ref());
+            disk = interpreter.folder().examine_disk(
+                &self.task,
+                was_full,
+                self.cache.as_ref(),
+                &self.context.census,
+                self.context.clock,
+            );
         }
         // Among short calls, the reader may be a later one of the batch.
         let own = self.long_call.as_ref().map(|_| interpreter.reads.failed()).unwrap_or_default();
@@ -638,6 +648,13 @@ impl<'a> Run<'a> {
     /// Judges the current call, and collects its streams and files.
     fn gather(&mut self, interpreter: &mut Interpreter, end: End, private: Private) -> Ending {
         let ending = self.judge(interpreter, end);
+        if let Some(paths) = StablePaths::of_call(interpreter.folder()) {
+            // The worker may be root, so no process of the call may change a path meanwhile.
+            let _frozen = Frozen::below(interpreter.running.helper_pid());
+            if let Err(error) = paths.correct_links(interpreter.folder()) {
+                tracing::warn!(%error, "the links among a call's outputs cannot be corrected");
+            }
+        }
         let folder = interpreter.folder();
         let ending = outputs::gather(
             ending,

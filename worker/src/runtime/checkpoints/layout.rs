@@ -2,9 +2,8 @@
 //! of facts that a tree cannot hold.
 
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::Path;
 
 use client::{Client, ClientError, Lineage};
 use proto::ids::JobId;
@@ -88,25 +87,10 @@ impl Surroundings {
     }
 }
 
-/// Returns the target to save for the link at `path` of a task's folder. A relative one that leaves the
-/// saved folders becomes absolute, so that it can be [moved](Surroundings::moved).
-pub(super) fn saved_target(folder: &Path, path: &[u8], target: Vec<u8>) -> Vec<u8> {
-    let mut reached: PathBuf = folder.join(OsStr::from_bytes(path));
-    reached.pop();
-    let mut parts = Path::new(OsStr::from_bytes(&target)).components().peekable();
-    while parts.next_if_eq(&Component::ParentDir).is_some() {
-        reached.pop();
-    }
-    if reached.starts_with(folder) && reached != folder {
-        return target;
-    }
-    reached.extend(parts);
-    reached.into_os_string().into_encoded_bytes()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::stable_paths::outside_target;
 
     #[test]
     fn a_link_leads_to_the_same_thing_in_the_next_attempt() {
@@ -120,7 +104,7 @@ mod tests {
             ("../../../in/data", "/b/in/data"),
             ("/a/index", "/a/index"),
         ] {
-            let saved = saved_target(Path::new("/a/t-1"), b"scratch/d/link", target.into());
+            let saved = outside_target(Path::new("/a/t-1"), b"scratch/d/link", target.into());
             assert_eq!(String::from_utf8(old.moved(&saved, &new)).unwrap(), wanted);
         }
     }

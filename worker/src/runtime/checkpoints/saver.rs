@@ -26,6 +26,7 @@ use super::restore::Resumed;
 use super::server::{News, POLL_INTERVAL, Server, TaskState};
 use super::snapshot::{OUTAGE, TaskFiles};
 use crate::checkpoint::by_short_path;
+use crate::disk_space::Usage;
 use crate::runtime::cancel::Cancel;
 use crate::runtime::context::RuntimeContext;
 use crate::runtime::copy::give;
@@ -146,6 +147,18 @@ impl Saver {
     /// Makes all further requests due. Call it before the task gets SIGTERM.
     pub(in crate::runtime) fn expect_end(&self) {
         self.task.is_ending.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns the time for which the worker has frozen the task so far.
+    pub(in crate::runtime) fn frozen_time(&self) -> Duration {
+        self.task.freezes.lock().total(self.clock.now())
+    }
+
+    /// Returns true if the task's last request was not due, and its files are still as they were then.
+    pub(in crate::runtime) fn owes_save(&self, folder: &TaskFolder) -> bool {
+        let Some(declined) = *self.task.declined.lock() else { return false };
+        let usage = Usage::of([&*folder.scratch(), &*folder.work()]);
+        !usage.is_partial && usage.last_change < declined.file_time
     }
 
     /// Makes [`Saver::finish`] save the files that the task has left.

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
 
 use client::{Client, ClientError};
-use node::clock::Clock;
+use node::clock::{Clock, time_of_day};
 use parking_lot::Mutex;
 use proto::messages::checkpoint::CheckpointSave;
-use proto::time::Instant;
+use proto::time::{Duration, Instant};
 use proto::tree::Folder;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::Pid;
@@ -20,6 +20,8 @@ use super::pace::Pace;
 use super::snapshot::{OUTAGE, StoredTree, TaskFiles, unstored};
 use crate::checkpoint::{NOT_DUE, SAVED, When};
 use crate::runtime::cancel::Cancel;
+use crate::runtime::stamp::FILE_CLOCK_TICK;
+use crate::runtime::streams::{StreamLengths, WHOLE_STREAMS, stream_lengths};
 use crate::spawn::Frozen;
 
 /// The time for a task to send its request after it has connected.
@@ -50,14 +52,62 @@ pub(super) struct TaskState {
     pub(super) is_ending: AtomicBool,
     /// True if all its processes have then ended within their grace, and its files are to be saved.
     pub(super) has_stopped: AtomicBool,
+    /// Its last request, if that was not due.
+    pub(super) declined: Mutex<Option<Declined>>,
+    pub(super) freezes: Mutex<Freezes>,
+}
+
+/// A request that was not due. A batch system may signal a task before its worker, so the request may have
+/// been the task's answer to SIGTERM. Its save then follows at the task's end, unless a file has changed.
+#[derive(Clone, Copy)]
+pub(super) struct Declined {
+    /// A later write has at least this time of day.
+    pub(super) file_time: Duration,
+    streams: StreamLengths,
+}
+
+/// The times for which the worker has frozen a task.
+#[derive(Default)]
+pub(super) struct Freezes {
+    ended: Duration,
+    current_since: Option<Instant>,
+}
+
+impl Freezes {
+    pub(super) fn total(&self, now: Instant) -> Duration {
+        self.ended + self.current_since.map_or(Duration::ZERO, |since| now.since(since))
+    }
+}
+
+/// A frozen task, which goes on when this is dropped.
+struct Freeze {
+    _processes: Frozen,
+    task: Arc<TaskState>,
+    clock: Clock,
+}
+
+impl Freeze {
+    fn begin(processes: Frozen, task: Arc<TaskState>, clock: Clock) -> Freeze {
+        task.freezes.lock().current_since = Some(clock.now());
+        Freeze { _processes: processes, task, clock }
+    }
+}
+
+impl Drop for Freeze {
+    fn drop(&mut self) {
+        let mut freezes = self.task.freezes.lock();
+        *freezes = Freezes { ended: freezes.total(self.clock.now()), current_since: None };
+    }
 }
 
 /// The reason why the files of a task stand still.
 enum Occasion<'a> {
     /// The task waits for the reply on this connection.
     Asked(&'a UnixStream),
-    Frozen(#[expect(dead_code, reason = "the task goes on when it is dropped")] Frozen),
+    Frozen(#[expect(dead_code, reason = "the task goes on when it is dropped")] Freeze),
     Stopped,
+    /// The task has ended, and its files are as they were at a request that was not due.
+    AskedBeforeEnd(Declined),
 }
 
 pub(super) struct Server {
@@ -102,7 +152,10 @@ impl Server {
 
     /// A task that is queued again goes on from this save, so it waits for storage and the masters.
     fn save_at_end(&mut self) {
-        while let Err(error) = self.store_and_record(Occasion::Stopped) {
+        let declined = if self.autosaves { None } else { *self.task.declined.lock() };
+        while let Err(error) =
+            self.store_and_record(declined.map_or(Occasion::Stopped, Occasion::AskedBeforeEnd))
+        {
             let may_wait = self.cancel.is_requeued() && !self.cancel.is_stopping();
             if error.kind() != OUTAGE || !may_wait {
                 return self.tell(News::Failed { error, was_asked: false });
@@ -120,7 +173,7 @@ impl Server {
         // The lock keeps the helper from getting another task meanwhile.
         let frozen = self.task.helper.lock().and_then(Frozen::below);
         if let Some(frozen) = frozen {
-            _ = self.save(Occasion::Frozen(frozen));
+            _ = self.save(Occasion::Frozen(Freeze::begin(frozen, self.task.clone(), self.clock)));
             // After a failure too, or the task would hardly run.
             self.pace.saved(self.clock.now());
         }
@@ -131,12 +184,17 @@ impl Server {
         task.set_read_timeout(Some(REQUEST_TIMEOUT))?;
         task.read_exact(&mut when)?;
         self.task.has_asked.store(true, Ordering::SeqCst);
-        let limit = self.cancel.time_limit(None).map(|limit| self.started + limit);
+        let frozen = self.task.freezes.lock().total(self.clock.now());
+        let limit = self.cancel.time_limit(None).map(|limit| self.started + frozen + limit);
         self.pace.end = self.worker_end.into_iter().chain(limit).min();
         let is_urgent = when == [When::Now as u8] || self.task.is_ending.load(Ordering::SeqCst);
         if !self.pace.is_due(self.clock.now()) && !is_urgent {
+            let file_time = Duration(time_of_day().0.saturating_sub(2 * FILE_CLOCK_TICK.0));
+            let streams = stream_lengths(&self.files.folder).ok();
+            *self.task.declined.lock() = streams.map(|streams| Declined { file_time, streams });
             return task.write_all(NOT_DUE.as_bytes());
         }
+        *self.task.declined.lock() = None;
         match self.save(Occasion::Asked(&task)) {
             Ok(()) => {
                 self.pace.saved(self.clock.now());
@@ -158,7 +216,10 @@ impl Server {
 
     fn store_and_record(&mut self, occasion: Occasion<'_>) -> io::Result<()> {
         let work_us = self.record.work_us.saturating_add(self.clock.now().since(self.started).0);
-        let snapshot = self.files.snapshot()?;
+        let snapshot = self.files.snapshot(match &occasion {
+            Occasion::AskedBeforeEnd(declined) => declined.streams,
+            _ => WHOLE_STREAMS,
+        })?;
         // Without flags, the poll reports only that the task has hung up. It may then be writing again.
         if let Occasion::Asked(task) = &occasion
             && poll(&mut [PollFd::new(task, PollFlags::empty())], Some(&Timespec::default()))? > 0
@@ -168,7 +229,7 @@ impl Server {
         let client = self.client.protecting();
         let stored_round = client.ring().map_err(|error| unstored(&error))?.sweep_round;
         let before = match occasion {
-            Occasion::Asked(_) => None,
+            Occasion::Asked(_) | Occasion::AskedBeforeEnd(_) => None,
             _ => Some(self.keep_last_save(&client).map_err(|error| unstored(&error))?),
         };
         let StoredTree { tree, tree_length, size_bytes, own } = snapshot.store(&client, before)?;

@@ -20,14 +20,15 @@ use proto::limits::TREE_DEPTH;
 use proto::tree::{Entry, Folder, ModificationTime, Node};
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
 
-use super::layout::{BEFORE, FACTS, FOLDERS, Facts, Surroundings, saved_target};
+use super::layout::{BEFORE, FACTS, FOLDERS, Facts, Surroundings};
 use crate::inputs::is_outage;
 use crate::runtime::folder::{SCRATCH, WORK};
 use crate::runtime::inside::{open_inside, open_root};
 use crate::runtime::listing::{STREAMS, below, shown};
 use crate::runtime::shown_inputs::ShownInputs;
+use crate::runtime::stable_paths::{outside_target, seen_folder};
 use crate::runtime::stamp::Stamp;
-use crate::runtime::streams::copy_streams;
+use crate::runtime::streams::{StreamLengths, copy_streams};
 use crate::secrets::Secrets;
 use crate::spawn::TaskUser;
 
@@ -78,14 +79,18 @@ struct Found<'a> {
 type Visit<'a> = &'a mut dyn FnMut(Found<'_>) -> io::Result<Option<Node>>;
 
 impl TaskFiles {
-    /// Notes the state of all files, and copies the streams.
-    pub(super) fn snapshot(&self) -> io::Result<Snapshot<'_>> {
+    /// Notes the state of all files, and copies the streams up to these lengths.
+    pub(super) fn snapshot(&self, lengths: StreamLengths) -> io::Result<Snapshot<'_>> {
         std::thread::sleep(SETTLING);
         let stamps = self.stamps()?;
         let now = time_of_day();
         let pause = stamps.values().map(|stamp| stamp.rest_of_tick(now)).max();
         std::thread::sleep(pause.unwrap_or_default().to_std());
-        Ok(Snapshot { files: self, stamps, streams: copy_streams(&self.folder, &self.secrets)? })
+        Ok(Snapshot {
+            files: self,
+            stamps,
+            streams: copy_streams(&self.folder, lengths, &self.secrets)?,
+        })
     }
 
     fn stamps(&self) -> io::Result<BTreeMap<Vec<u8>, Stamp>> {
@@ -271,7 +276,8 @@ impl Upload<'_> {
         match FileType::from_raw_mode(state.st_mode) {
             FileType::Symlink => {
                 let target = readlinkat(above, OsStr::from_bytes(name), Vec::new())?.into_bytes();
-                Ok(Some(Node::Link { target: saved_target(&self.files.folder, path, target) }))
+                let target = outside_target(&seen_folder(&self.files.folder), path, target);
+                Ok(Some(Node::Link { target }))
             }
             FileType::RegularFile => {
                 let file = open_inside(above, name, OFlags::empty())?;
