@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from . import _released_paths
+from ._released import _module_names
 
 if TYPE_CHECKING:
     from ._client import Client
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
         RemoteError,
         RemudaError,
         RemudaWarning,
+        ResultDiffers,
     )
     from ._executor import Executor
     from ._flow import FlowRun
@@ -63,6 +64,7 @@ __all__ = [
     "RemoteError",
     "RemudaError",
     "RemudaWarning",
+    "ResultDiffers",
     "Rows",
     "SlurmCluster",
     "Status",
@@ -100,7 +102,7 @@ _MODULES = {
     "wait": "._future",
 }
 
-_released_paths.install()
+_module_names.install()
 
 if not TYPE_CHECKING:
 

@@ -170,6 +170,6 @@ class BatchRunner(Runner):
 
 
 def runner_of(agent: _task.Agent, program: bytes, may_observe: bool = True) -> Runner:
-    """Returns the runner for a job. Workers before release 0.5.0 make a `Runner` themselves."""
+    """Returns the runner for a job. The agent calls it."""
     kind = BatchRunner if b"batch" in program and loads(program).get("batch") else Runner
     return kind(agent, program, may_observe)

@@ -219,8 +219,8 @@ class Client:
         starts the map when that job has ended, and passes them on.
 
         A job with a `name` is kept, and `job(name)` finds it from any process. `resume` takes up the
-        job with this name and equal items, and runs only the missing calls. If `fn` has changed, True
-        raises `FunctionChanged`, "auto" starts anew, and "anyway" keeps the finished results.
+        job with this name and equal items, and runs only the missing calls. If finished results are
+        stale, True raises `FunctionChanged`, "auto" computes them again, and "anyway" keeps them.
 
         With `buffersize`, at most that many items are ahead of the reader, so they may be endless.
         """

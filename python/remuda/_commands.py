@@ -275,7 +275,7 @@ def _params(value: Any) -> list[tuple[str, list[str]]]:
 
 
 def _is_literal(value: Input) -> bool:
-    """True for what is there under this very name. Release 0.3.0 knew no placeholders or "job:"."""
+    """True for what is there under this very name, even if that has braces or begins with "job:"."""
     is_path = isinstance(value, (str, os.PathLike)) and os.path.lexists(value)
     return is_path or isinstance(value, File)
 

@@ -28,7 +28,7 @@ from ._on_worker._parcels import RESULT
 from ._on_worker._upstream import ArgumentFailed
 from ._packing import _modules, _settings
 from ._packing._pickler import ResultPickler
-from ._rebuild import load_result
+from ._released._results import load_result
 
 # This process's variables that a call keeps: those that a worker gives of its own, and those that
 # clients, libraries and debuggers need here.
@@ -49,6 +49,7 @@ class _Agent:
         atexit.register(shutil.rmtree, self._folder, ignore_errors=True)
         self.job, self.index, self.attempt, self.has_outputs = job, index, 0, False
         self.is_spent = False
+        self.hidden: list[bytes] = []
         self.scratch = os.path.join(self._folder, "scratch")
         self.outputs = os.path.join(self.scratch, "outputs")
         self.progress = os.path.join(self._folder, "progress")
@@ -71,6 +72,9 @@ class _Agent:
 
     def flush(self) -> None:
         """Nothing is saved."""
+
+    def keep_children(self) -> None:
+        """No child is killed."""
 
     def lend(self) -> int:
         return 0

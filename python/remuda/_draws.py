@@ -11,7 +11,7 @@ import importlib
 import pickle
 import sys
 from collections.abc import Iterator
-from typing import Any, Callable
+from typing import Any
 
 # The most generators that are compared after each call. One comparison takes about 20 µs.
 _WATCHED = 8
@@ -128,24 +128,28 @@ class Watch:
         """Takes the global generators as they are now, after the calls of another script."""
         self._globals = [(it, pickle.dumps(it)) for it, _ in self._globals]
 
-    def check(self, warn: Callable[[str, str], None], sets_back: bool = True) -> None:
-        """Warns if the call has drawn. Sets the copies back, so the order of calls has no effect."""
+    def check(self, sets_back: bool = True) -> dict[str, str]:
+        """Returns a text for each way in which the call has drawn, by its code.
+
+        Sets the copies back, so the order of calls has no effect.
+        """
+        draws = {}
         for generator, before in self._pickles:
             if pickle.dumps(generator) != before:
                 if sets_back:
                     _set_back(generator, before)
-                warn(
-                    "copied_value",
+                draws["copied_value"] = (
                     "each call gets its own copy of a random generator of the script, so all calls "
-                    f"draw the same random numbers. {_RECIPE}",
+                    f"draw the same random numbers. {_RECIPE}"
                 )
-        if any(pickle.dumps(generator) != before for generator, before in self._globals):
-            self._globals = []
-            warn(
-                "other_value",
-                "the script seeds the global random generator, but calls draw from that of their "
-                f"worker, so each run gives other numbers. {_RECIPE}",
-            )
         self._checks += 1
+        if any(pickle.dumps(generator) != before for generator, before in self._globals):
+            self.forget_draws()
+            self._checks = 0
+            draws["other_value"] = (
+                "the script seeds the global random generator, but calls draw from that of their "
+                f"worker, so each run gives other numbers. {_RECIPE}"
+            )
         if self._checks == _GLOBAL_CHECKS:
             self._globals = []
+        return draws

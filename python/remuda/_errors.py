@@ -81,21 +81,29 @@ class NotPicklable(RemudaError, pickle.PicklingError, TypeError):
 
 
 class FunctionChanged(RemudaError, RuntimeError):
-    """`resume=True` found results of another function, or a map took up calls that had read older data."""
+    """`resume=True` found results of other code or data, or a map took up calls that had read older data."""
+
+
+class ResultDiffers(RemudaError, RuntimeError):
+    """A call gives another result than the script would. `REMUDA_SILENCE` with its `code` accepts that."""
+
+    def __init__(self, message: str, code: str = "other") -> None:
+        super().__init__(message)
+        self.code = code
 
 
 class LockLost(RemudaError, RuntimeError):
     """A lock could not be renewed in time, so another client may hold it."""
 
 
-def _is_silenced(code: str) -> bool:
+def silenced() -> list[str]:
     """Workers run this package without its native module, so it reads the variable itself."""
-    return code in os.environ.get("REMUDA_SILENCE", "").replace("-", "_").replace(",", " ").split()
+    return os.environ.get("REMUDA_SILENCE", "").replace("-", "_").replace(",", " ").split()
 
 
 def warn(code: str, text: str, kind: str = "") -> None:
     """Issues a `RemudaWarning` for the line of the user's code that called this package."""
-    if _is_silenced(code):
+    if code in silenced():
         return
     frame: Any = sys._getframe()
     level, own = 1, (os.path.dirname(__file__) + os.sep, contextlib.__file__, functools.__file__)
@@ -121,7 +129,7 @@ def tell(kind: str, code: str, text: str) -> None:
 
 def say(code: str, text: str) -> None:
     """Prints a note that is no warning."""
-    if not _is_silenced(code):
+    if code not in silenced():
         print_line(f"remuda: {text}")
 
 
@@ -153,10 +161,6 @@ def from_native(kind: str, text: str) -> Exception:
         return JobNotFound(text, kind)
     if kind == "no_file":
         return FileNotFoundError(text)
-    if text == "the job description cannot be read":
-        return ClusterError(
-            "the masters have version 0.1.0, which runs no calls: upgrade them", kind
-        )
     if kind == "invalid":
         return ValueError(text)
     return ClusterError(text, kind)

@@ -30,8 +30,8 @@ class Built:
         self._once = None if once._key else once
         # The last job that has used it.
         self.job = ""
-        # It may have started a server. Workers before release 0.4.0 lack this.
-        getattr(_task.agent, "keep_children", bool)()
+        # It may have started a server.
+        _task.keep_children()
 
 
 _built: dict[object, Built] = {}

@@ -13,8 +13,9 @@ import uuid
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Callable, Literal, Union
 
-from . import _native, _released_options
+from . import _native
 from ._declared import FORMS, JobArguments
+from ._released import _option_states
 
 StrPath = Union[str, "os.PathLike[str]"]
 
@@ -95,10 +96,10 @@ class Options:
         for name in ("reuse", "after_each", "batch", "depends"):
             if not fields[name]:
                 del fields[name]
-        return _released_options.state_of(fields)
+        return _option_states.state_of(fields)
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update(_released_options.fields_of(state))
+        vars(self).update(_option_states.fields_of(state))
 
     @functools.cached_property
     def plain(self) -> dict[str, Any]:

@@ -20,8 +20,8 @@ from typing import Any, Union
 from ._connection import Connection
 from ._errors import CallExited, CallFailed, RemoteError, RemoteTraceback, add_note, warn
 from ._on_worker._parcels import ERROR, RESULT, Pointer, is_remudas, outputs_at
-from ._rebuild import load_result, load_with_paths
 from ._records import Outcome
+from ._released._results import load_result, load_with_paths
 from ._stored import File, Stored, active_packer, read_pieces, read_whole, store_bytes
 
 # The outputs of a task: its result's pickle if it left nothing else, or the path, kind and content
@@ -96,7 +96,7 @@ class TaskOutput:
 
 
 class ReturnedFile(File):
-    """An output whose path a call has returned. As in earlier releases, it also acts as that path."""
+    """An output whose path a call has returned. It also acts as that path."""
 
     def __init__(
         self, connection: Connection, path: str, name: str, files: dict[str, bytes | Pointer]
@@ -145,7 +145,7 @@ class ReturnedFile(File):
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
-        """Makes `isinstance(it, pathlib.Path)` true, as in earlier releases."""
+        """Makes `isinstance(it, pathlib.Path)` true."""
         return type(self._path)
 
     def __fspath__(self) -> str:

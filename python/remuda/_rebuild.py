@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import contextvars
 import functools
-import io
 import linecache
 import pickle
 import sys
@@ -99,13 +98,13 @@ def _without_own_hooks(metaclass: type, bases: tuple[Any, ...]) -> Iterator[None
             type.__setattr__(owner, name, hook)
 
 
-def _makes_enum(make: Callable[..., type]) -> bool:
+def makes_enum(make: Callable[..., type]) -> bool:
     """Tells cloudpickle's two makers of classes apart. They take different arguments."""
     return make.__name__ == "_make_skeleton_enum"
 
 
 def _new_class(key: ClassKey, make: Callable[..., type], arguments: tuple[Any, ...]) -> type:
-    if _makes_enum(make):
+    if makes_enum(make):
         kind = make(*arguments)
     else:
         metaclass, _, bases, *_ = arguments
@@ -221,35 +220,6 @@ class StandIn:
         return self._representation
 
 
-class _ReleasedUnpickler(pickle.Unpickler):
-    """Reads the results of release 0.2.0, which have cloudpickle's own form of classes."""
-
-    def find_class(self, module: str, name: str) -> Any:
-        found = super().find_class(module, name)
-        if not module.startswith("cloudpickle"):
-            return found
-        if name == "_class_setstate":
-            return lambda kind, state: fill_class(kind, (found, state, {}))
-        if name in ("_make_skeleton_class", "_make_skeleton_enum"):
-            return functools.partial(_released_class, found)
-        return found
-
-
-def _released_class(make: Callable[..., type], *arguments: Any) -> type:
-    name, token, is_enum = arguments[1], arguments[-2], _makes_enum(make)
-    module = arguments[4] if is_enum else arguments[3].get("__module__")
-    found = _scope.look_up(name) if module == _scope.MAIN else None
-    if isinstance(found, type) and not is_enum:
-        return found
-    # These results have the values of members, not their names.
-    if isinstance(found, type) and arguments[3].items() <= {
-        key: it.value for key, it in getattr(found, "__members__", {}).items()
-    }.items():  # fmt: skip
-        return found
-    key = (token, None, arguments[2] if is_enum else name, module == _scope.MAIN, ())
-    return copy_class(key, make, (*arguments[:-2], None, None))
-
-
 # Set while a result is loaded whose files are at hand. It takes the arguments of `returned_path`.
 path_opener: contextvars.ContextVar[Any] = contextvars.ContextVar("path_opener", default=None)
 
@@ -260,21 +230,6 @@ def returned_path(text: str, stored: tuple[str, int, bool] | None, name: str) ->
 
     opener = path_opener.get()
     return opener(text, stored, name) if opener else pathlib.Path(text)
-
-
-def load_with_paths(data: Any, buffers: Any, opener: Any) -> Any:
-    token = path_opener.set(opener)
-    try:
-        return load_result(data, buffers)
-    finally:
-        path_opener.reset(token)
-
-
-def load_result(data: bytes | bytearray | Any, buffers: Any = ()) -> Any:
-    """Unpickles a result or an exception of any release."""
-    if data.find(b"_make_skeleton_") < 0 or data.find(b"remuda._rebuild") >= 0:
-        return pickle.loads(data, buffers=buffers)
-    return _ReleasedUnpickler(io.BytesIO(data), buffers=buffers).load()
 
 
 def global_generator(module: str) -> Any:

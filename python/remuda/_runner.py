@@ -14,8 +14,8 @@ from pickle import dumps, loads
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
 from . import _draws, _once, _task
-from ._errors import ClusterError, NotPicklable
-from ._on_worker import _checkpoint, _notices, _parcels, _script, _tally
+from ._errors import NotPicklable
+from ._on_worker import _checkpoint, _differences, _notices, _parcels, _script, _tally
 from ._on_worker._folder import Folder
 from ._on_worker._health import Health
 from ._on_worker._imports import imports
@@ -168,6 +168,8 @@ class Runner:
                 value = _watched(function, args, {}) if _draws.loaded else function(*args)
             if type(value) is types.CoroutineType:
                 value = _script.awaited(value)
+            if _differences.has_news:
+                _differences.check([function], imports.local_modules())
             while _task.before_end:
                 _task.before_end.pop()()
             if type(value) in ATOMS:
@@ -216,10 +218,6 @@ class Runner:
     def _call_carefully(self, index: int, item: bytes) -> Any:
         header, kwargs = self._header, {}
         self._has_begun = False
-        if header["needs"] and not hasattr(self._agent, "results"):
-            raise ClusterError(
-                f"this worker has release 0.2.0, which lacks {header['needs']}: upgrade it"
-            )
         is_submitted = bool(item) and item[0] == CALL
         setup, own, arguments, results = (
             loads(item[1:]) if is_submitted else (None, None, item, None)
@@ -261,14 +259,20 @@ class Runner:
             else:
                 value = _watched(function, args, kwargs)
             self._health.note_success()
-            return value
+        except BaseException:
+            # A difference may explain the exception.
+            _differences.warn()
+            raise
         finally:
-            script.watch.check(_notices.note_once)
+            draws = script.watch.check()
             if before:
                 _tally.compare(before, _tally.of(script.variables(), function))
             if attributes is not None:
                 _tally.check_loaded(attributes, function)
             self._is_first, self._function = False, None if script.watch else self._shared
+        _refuse(draws)
+        _differences.check([function, args, kwargs], imports.local_modules())
+        return value
 
     def _with_results(self, index: int, args: list[Any]) -> Any:
         """Adds the results of earlier jobs to the arguments of a call."""
@@ -311,10 +315,15 @@ class Runner:
 
 
 def _watched(function: Callable[..., Any], args: Any, kwargs: dict[str, Any]) -> Any:
-    """Calls a function, and warns if it draws from a generator that came with this call."""
+    """Calls a function, and raises if it draws from a generator that came with this call."""
     if not _draws.loaded:
         return _script.awaited(function(*args, **kwargs))
     watch = _draws.Watch().take()
     value = _script.awaited(function(*args, **kwargs))
-    watch.check(_notices.note_once, sets_back=False)
+    _refuse(watch.check(sets_back=False))
     return value
+
+
+def _refuse(draws: dict[str, str]) -> None:
+    for code, text in draws.items():
+        _differences.refuse(code, text)

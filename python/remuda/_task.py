@@ -27,10 +27,12 @@ class Agent(Protocol):
     progress: str
     has_outputs: bool
     is_spent: bool
+    hidden: list[bytes]
 
     def path(self, file: str, length: int, is_tree: bool) -> str: ...
     def results(self, job: str, start: int, end: int) -> list[dict[str, Any]]: ...
     def flush(self) -> None: ...
+    def keep_children(self) -> None: ...
     def lend(self) -> int: ...
     def reclaim(self, token: int) -> None: ...
 
@@ -46,6 +48,12 @@ code_folders: list[str] = []
 
 # The runner calls these before the current call ends.
 before_end: set[Callable[[], None]] = set()
+
+
+def keep_children() -> None:
+    """Lets the present child processes outlive the current call, if there is one."""
+    if agent:
+        agent.keep_children()
 
 
 def note_unseen(what: str, reach: str) -> None:
@@ -105,8 +113,7 @@ class Task:
         returns False at once, unless `now` is set or the call is about to be stopped. If the save fails,
         it raises `ClusterError`, and the last checkpoint stays.
         """
-        # Released workers lack `flush`, and run no job with checkpoints.
-        return _checkpoint.request(now, getattr(self._agent, "flush", lambda: None))
+        return _checkpoint.request(now, self._agent.flush)
 
 
 def current_task() -> Task:

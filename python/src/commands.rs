@@ -1,14 +1,13 @@
 //! Translates the arguments of `Client.submit_command` and `Job.retry`.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use remuda::{Command, FrontEnd, Input, Limits, Retry, Settings};
 
-use crate::errors::{exception, transfer_exception};
+use crate::errors::exception;
 use crate::link::id;
 
 /// The attributes of `remuda._options.Options` that every job has.
@@ -111,12 +110,7 @@ impl Request {
     }
 
     fn set_inputs(&self, py: Python<'_>, command: &mut Command) -> PyResult<()> {
-        let parse = |text: &OsString| {
-            Input::parse(text).map_err(|error| match node::text::is_url(text.as_bytes()) {
-                true => transfer_exception(py, error),
-                false => exception(py, error),
-            })
-        };
+        let parse = |text: &OsString| Input::parse(text).map_err(|error| exception(py, error));
         for (name, source, is_literal) in &self.inputs {
             match is_literal {
                 true => command.literal_input(name, parse(source)?),

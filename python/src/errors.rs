@@ -23,15 +23,9 @@ pub(crate) fn exception(py: Python<'_>, error: impl Into<Error>) -> PyErr {
         Some(Detail::Deleted) => "deleted",
         None if is_invalid => return from_kind(py, "invalid", &with_hint(&error)),
         None if error.kind() == ErrorKind::Unreachable => "unreachable",
-        None => "other",
+        None => return from_kind(py, "other", &with_hint(&error)),
     };
     from_kind(py, kind, &text)
-}
-
-/// Returns a `ClusterError`, whatever the kind. Released programs expect that of imports, exports and
-/// downloads by address.
-pub(crate) fn transfer_exception(py: Python<'_>, error: Error) -> PyErr {
-    from_kind(py, "other", &with_hint(&error.spelled(FrontEnd::Python)))
 }
 
 fn with_hint(error: &Error) -> String {

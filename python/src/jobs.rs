@@ -10,7 +10,7 @@ use proto::description::{
     After, Calls, Input, InputSource, JobDescription, Lines, PYTHON, Retry, Runtime, Start,
 };
 use proto::ids::{JobId, LogIndex};
-use proto::status::{ErrorCode, Role};
+use proto::status::Role;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use remuda::FrontEnd;
@@ -179,9 +179,9 @@ impl Jobs {
         self.0.run(py, move |client| Ok(client.note_of_newer_secrets(&used, job)))
     }
 
-    fn record_reuse(&self, py: Python<'_>, job: &str, name: String) -> PyResult<bool> {
+    fn record_reuse(&self, py: Python<'_>, job: &str, name: String) -> PyResult<()> {
         let job = id(job)?;
-        self.0.run(py, move |client| client.record_reuse(job, &name))
+        self.0.run(py, move |client| client.record_reuse(job, &name).map(drop))
     }
 
     /// Returns the status of the one part that a UUID, a UUID prefix, a name or `last` selects.
@@ -257,14 +257,10 @@ impl Jobs {
         self.0.run(py, move |client| client.wait_at_most(job, seconds(longest)))
     }
 
-    /// Returns false if the masters are too old to cancel single tasks.
-    fn cancel_tasks(&self, py: Python<'_>, job: &str, runs: Runs) -> PyResult<bool> {
+    fn cancel_tasks(&self, py: Python<'_>, job: &str, runs: Runs) -> PyResult<()> {
         let job = id(job)?;
         let tasks = Vec::from_iter(runs.into_iter().map(|(start, end)| start..end));
-        self.0.run(py, move |client| match client.cancel_tasks(&client.whole(job)?, &tasks) {
-            Err(error) if error.code() == Some(ErrorCode::UnknownType) => Ok(false),
-            cancelled => cancelled.map(|()| true),
-        })
+        self.0.run(py, move |client| client.cancel_tasks(&client.whole(job)?, &tasks))
     }
 
     /// Returns the job and the position of each running task, and true if all workers have answered.

@@ -15,7 +15,7 @@ use remuda::{Flow, Layout, Source, Transaction, Upload};
 use serde::Serialize;
 
 use crate::commands::{Request, RetryRequest};
-use crate::errors::{PythonNote, python_notes, transfer_exception};
+use crate::errors::{PythonNote, exception, python_notes};
 use crate::link::{Connection, Link, id};
 use crate::records::DebuggedCall;
 
@@ -34,7 +34,7 @@ pub(crate) fn json(view: &impl Serialize) -> PyResult<String> {
 #[pyfunction]
 #[expect(clippy::needless_pass_by_value, reason = "PyO3 extracts only owned paths")]
 pub(crate) fn conda_key(py: Python<'_>, file: PathBuf) -> PyResult<String> {
-    remuda::remote::conda_key(&file).map_err(|error| transfer_exception(py, error.into()))
+    remuda::remote::conda_key(&file).map_err(|error| exception(py, error))
 }
 
 /// Returns a warning for a conda file whose tasks need a GPU.
@@ -308,6 +308,6 @@ impl Library {
         py: Python<'_>,
         work: impl FnOnce(&Cluster, &mut dyn Watcher) -> remuda::Result<T> + Send + 'static,
     ) -> PyResult<T> {
-        self.0.watch(py, work)?.map_err(|error| transfer_exception(py, error))
+        self.0.watch(py, work)?.map_err(|error| exception(py, error))
     }
 }

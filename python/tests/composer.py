@@ -209,7 +209,6 @@ WAYS = [
 HEAD = """
 import abc, dataclasses, decimal, enum, functools, typing, warnings
 warnings.simplefilter("error", remuda.RemudaWarning)
-warnings.filterwarnings("ignore", ".*keeps results from before")
 ITEMS = list(range(1, 6))
 
 def described(value):

@@ -140,7 +140,7 @@ CASES = {
         for text in ("old", "newer"):
             (path := pathlib.Path("input.txt")).write_text(text)
             client.map(str, [path], name="files", resume="auto").result()
-    """, "the input input.txt"),
+    """, "input.txt. client.job"),
     "a log that calls write is no input": ("""
         import pathlib
         LOG, HERE = pathlib.Path("calls.log").absolute(), pathlib.Path(__file__)
@@ -158,7 +158,7 @@ CASES = {
         for text in ("old", "newer"):
             DATA.write_text(text)
             client.map(lambda _: str((DATA, "wt")), [0], name="strain", resume="auto").result()
-    """, "the input strains.txt"),
+    """, "strains.txt. client.job"),
     "an unstable value is noticed in the first run": ("""
         class Model:
             def __getstate__(self):
@@ -202,7 +202,7 @@ def test_changed_globals_that_hide_their_values_give_a_warning(apart):
     apart.run(
         "import hidden; hidden.scale.set(5); hidden.lazy.a = 1; client.submit(hidden.one).result()"
     )
-    assert "hidden.scale, hidden.lazy" in apart.stderr
+    assert "hidden.scale" in apart.stderr and "hidden.lazy" in apart.stderr
 
 
 def test_a_subprocess_has_the_packages_and_their_commands(apart):

@@ -8,6 +8,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
+import remuda
+
 TAIL = """
 client = client.options(**globals().get("OPTIONS", {}))
 try:
@@ -16,7 +18,7 @@ except remuda.FunctionChanged as error:
     print(error)
 """
 
-TIMES = "def g(x): return x * K\ndef other(): return U"
+TIMES = "def g(x): return x * K"
 
 # The module lib/model.py, the script, and what the error names. The edit replaces K.
 EDITS = {
@@ -95,39 +97,84 @@ EDITS = {
 
 
 @pytest.mark.parametrize("edit", EDITS)
-def test_an_edit_is_named_and_other_edits_only_warn(scripts, edit):
+def test_an_edit_is_named_and_a_comment_is_no_edit(scripts, edit):
     module, script, named = EDITS[edit]
 
-    def run(k, unused):
+    def run(k, comment):
         through = "def through(x):\n    from .model import g\n    return g(x)"
-        text = f"# {unused}\n" + module.replace("K", k).replace("U", unused)
+        text = f"# {comment}\n" + module.replace("K", k)
         scripts.write({"lib/__init__.py": through, "lib/model.py": text})
         return scripts.run(script.replace("K", k) + TAIL)
 
     assert run("2", "0") == "20"
     assert named in run("3", "0")
     assert run("2", "1") == "20"
-    assert scripts.stderr.count("RemudaWarning") == bool(module)
-    assert ("the file lib/model.py" in scripts.stderr) == bool(module)
+    assert "RemudaWarning" not in scripts.stderr
 
 
-def test_the_coarse_check_names_data_the_script_options_and_packages(scripts):
-    scripts.write(
-        {"kit/__init__.py": "", "kit/table.txt": "1", "site-packages/tool.py": "__version__ = '1'"}
-    )
-    text = """
-        sys.path.append(HERE + "/site-packages")
-        import kit, tool
-        print(*client.options(cpus=1).map(abs, [-1], name=HERE, resume=True))
-    """
-    scripts.run(text)
-    assert (scripts.run(text), scripts.stderr.count("\n")) == ("1", 1)
-    scripts.write({"kit/table.txt": "2", "site-packages/tool.py": "__version__ = '2'"})
-    assert scripts.run(text.replace("cpus=1", "cpus=2")) == "1"
-    assert scripts.stderr.count("RemudaWarning") == 1
-    assert (
-        "the file kit/table.txt, the script, the option cpus, the version of tool" in scripts.stderr
-    )
+ALIKE = """
+    import sqlite3, subprocess
+    sys.path.append(HERE + "/site-packages")
+    import kit, tool
+    NAMED = HERE + "/named"
+    def work(path, row):
+        subprocess.run(["true", NAMED])
+        sqlite3.connect(path).close()
+        return os.urandom(4).hex()
+    items = [HERE + "/a.db", HERE + "/b.db"], [{"x": 1, "y": 2}, {}]
+    client = client.options(cpus=1, workdir="tools")
+    try:
+        client.map(work, *items, name=HERE + "-strict", resume=True).wait()
+    except remuda.FunctionChanged:
+        client.map(work, *items, name=HERE + "-strict", resume="auto").wait()
+        print("raised")
+    else:
+        print("kept")
+    print(*client.map(work, *items, name=HERE + "-resumed", resume="auto"))
+    print(*client.options(reuse="rows").map(work, *items, name=HERE + "-reused"))
+"""
+
+# A file and its new text, or else two texts of the script, and the calls that then run again.
+CHANGES = [
+    ("cpus=1", "cpus=0.5", []),
+    ("tools/tool.sh", "new", [0, 1]),
+    ("b.db", "new", [1]),
+    ("named", "new", [0, 1]),
+    ("kit/table.txt", "new", [0, 1]),
+    ("site-packages/tool.py", "__version__ = '2'", [0, 1]),
+]
+
+
+def test_resume_computes_again_whenever_reuse_does_and_true_raises(scripts):
+    def run():
+        strict, *results = scripts.run(script).splitlines()
+        return strict, [line.split() for line in results]
+
+    files = ["kit/__init__.py", "a.db", *(name for name, _, _ in CHANGES[1:])]
+    scripts.write(dict.fromkeys(files, ""))
+    script = ALIKE
+    _, before = run()
+    for old, new, again in CHANGES:
+        if old in files:
+            scripts.write({old: new})
+        else:
+            script = script.replace(old, new)
+        strict, after = run()
+        assert strict == ("raised" if again else "kept"), old
+        for first, second in zip(before, after):
+            assert [n for n in (0, 1) if first[n] != second[n]] == again, (old, scripts.stderr)
+        before = after
+
+
+def test_the_order_of_a_dict_in_an_item_is_a_change(client):
+    def run(row, resume):
+        return list(client.map(repr, [[row]], name="order", resume=resume))
+
+    run({"a": 1, "b": 2}, True)
+    with pytest.raises(remuda.FunctionChanged):
+        run({"b": 2, "a": 1}, True)
+    assert run({"b": 2, "a": 1}, "anyway") == ["[{'a': 1, 'b': 2}]"]
+    assert run({"b": 2, "a": 1}, "auto") == ["[{'b': 2, 'a': 1}]"]
 
 
 def test_a_change_in_a_named_folder_is_named_but_no_output(scripts):
@@ -146,15 +193,14 @@ def test_a_change_in_a_named_folder_is_named_but_no_output(scripts):
         assert scripts.run(script) == "1" and "Warning" not in scripts.stderr
     scripts.write({"data/a": "22", "data/b": ""})
     for script, named in ((reads, "the input {}/data/a"), (lists, "the files in {}/data")):
-        scripts.run(script)
-        assert named.format(scripts.folder) in scripts.stderr
+        assert named.format(scripts.folder) in scripts.run(script, returncode=1)
 
 
 def test_results_are_stored_under_the_code_that_ran(scripts):
     text = "import model\n{}\nprint(*client.map(model.g, [10], name=HERE, resume='auto'))"
     scripts.write({"model.py": "def g(x): return x * 2"})
+    scripts.env["REMUDA_SILENCE"] = "other_value"
     assert scripts.run(text.format("open('model.py', 'w').write('def g(x): return x * 3')")) == "30"
-    assert "edited after the script imported it" in scripts.stderr
     scripts.write({"model.py": "def g(x): return x * 2"})
     assert scripts.run(text.format("")) == "20"
 
@@ -191,10 +237,10 @@ def rows():
     ("first", "second"),
     [
         (rows(), rows()),
-        ([{"a": 1, "b": [{2: 0, 1: 0}]}], [{"b": [{1: 0, 2: 0}], "a": 1}]),
+        ([{"a": 1, "b": [{2: 0, 1: 0}]}], [{"a": 1, "b": [dict.fromkeys([2, 1], 0)]}]),
         ([["relu"] * 2], [["relu", "".join("relu")]]),
         ([{1, 9, 17}], [{17, 9, 1}]),
-        ([collections.Counter("ab")], [collections.Counter("ba")]),
+        ([collections.Counter("ab")], [collections.Counter(a=1, b=1)]),
         ([np.arange(6).reshape(2, 3).T], [np.arange(6).reshape(2, 3).T.copy()]),
         (range(9, 0, -3), [9, 6, 3]),
         (

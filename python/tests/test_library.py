@@ -159,6 +159,19 @@ def test_a_path_that_exists_is_taken_as_it_is(client, tmp_path, monkeypatch):
     assert [it.stdout for it in job] == [b"{index}job:a{index}"]
 
 
+@pytest.mark.parametrize(
+    ("source", "kind"),
+    [
+        ("name:absent", FileNotFoundError),
+        ("job:absent/0", remuda.JobNotFound),
+        ("file:no-uuid", ValueError),
+    ],
+)
+def test_a_transfer_raises_the_usual_kinds_of_error(client, tmp_path, source, kind):
+    with pytest.raises(kind):
+        client.download(source, tmp_path / "got")
+
+
 def test_each_dictionary_of_a_table_is_a_task(client):
     rows = [{"a": "b"}, {"a": ""}, {"a": "1"}, {"a": None}]
     job = client.submit_command(["echo", "<{a}>"], table=rows)

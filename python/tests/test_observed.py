@@ -131,7 +131,7 @@ def test_random_edits_run_exactly_the_calls_that_they_reach(scripts, seed):
         wanted = [] if file in HARMLESS else [item] if "{n}" in file else list(ITEMS)
         ran = [n for n in ITEMS if kept[n][1] != before[n][1]]
         assert ran == wanted or has_child, (file, scripts.stderr)
-        assert resumes or "Warning" not in scripts.stderr
+        assert "Warning" not in scripts.stderr
         before = kept
 
 

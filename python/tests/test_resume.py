@@ -143,7 +143,7 @@ def test_a_cancelled_job_is_resumed_and_a_forgotten_one_starts_anew(client, cli,
     def work(n):
         return calls.note(tmp_path, n and calls.wait_for(tmp_path / "go", n))
 
-    first = client.map(work, range(3), name="cancelled")
+    first = client.map(work, range(3), name="cancelled", resume=True)
     assert first[0] == 0
     first.cancel()
     second = client.map(work, range(3), name="cancelled", resume=True)
@@ -154,6 +154,14 @@ def test_a_cancelled_job_is_resumed_and_a_forgotten_one_starts_anew(client, cli,
     with pytest.warns(UserWarning, match="starts anew"):
         assert list(client.map(work, range(3), name="cancelled", resume=True)) == [0, 1, 2]
     assert calls.noted(tmp_path).count(0) == 2
+
+
+def test_results_that_were_not_observed_are_computed_again_after_a_change(scripts):
+    text = "import kit; print(*client.map(lambda _: kit.load(), [0], name=HERE, resume={}))"
+    scripts.write({"kit/__init__.py": "def load(): return __import__('kit.' + 'v'.lower()).v.V"})
+    for resume, value in (("False", 1), ("'auto'", 2)):
+        scripts.write({"kit/v.py": f"V = {value}"})
+        assert scripts.run(text.format(resume)) == str(value)
 
 
 def test_other_items_or_no_resume_start_anew(client):

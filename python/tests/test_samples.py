@@ -165,7 +165,7 @@ def test_a_changed_file_of_the_cluster_counts(client, tmp_path, capsys):
     assert run(*items) == [*map(read, items)]
     run(*items)
     assert "2 of 2 calls reused" in capsys.readouterr().err
-    with pytest.warns(Warning, match="the input remuda://"):
+    with pytest.raises(remuda.FunctionChanged, match="the input remuda://"):
         run(*items, resume=True)
 
 

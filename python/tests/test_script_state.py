@@ -222,23 +222,34 @@ def test_calls_get_what_the_script_has_assigned_in_a_module(scripts):
 
 
 @pytest.mark.parametrize(
-    ("change", "named"),
+    ("change", "read"),
     [
-        ("config.shared.depth = 2", "config.shared"),
-        ("config.PARAMETERS['lock'] = config.LOCK", "config.PARAMETERS"),
-        ("open('config.py', 'a').write('def base(): return 2')", "module config.*new base"),
+        ("config.shared.depth = 2", "config.shared.depth"),
+        ("config.PARAMETERS['lock'] = config.LOCK", "config.state(0)[0]"),
+        ("open('config.py', 'a').write('def base(): return 2')", "config.state(0)[0]"),
     ],
     ids=["object", "not picklable", "edited"],
 )
-def test_another_difference_in_a_module_is_named(scripts, change, named):
+def test_a_call_that_reads_another_value_of_a_module_raises(scripts, change, read):
     scripts.write({"config.py": CONFIG})
     scripts.run(f"""
-        import config, re, warnings
+        import config, warnings
         {change}
+        def late(n):
+            if n == 19:
+                import config
+                return {read}
+        def errors(function):
+            results = client.map(function, range(20)).results(errors="return")
+            return [it.code for it in results if isinstance(it, remuda.ResultDiffers)]
+        assert errors(late)[-1:] == ["other_value"]
+        assert errors(lambda _: {read}) == ["other_value"] * 20
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always")
-            list(client.map(config.state, range(20)))
-        assert len(caught) == 1 and re.search({named!r}, str(caught[0].message))
+            assert errors(lambda _: config.CUTOFF) == []
+        assert {{it.message.code for it in caught}} == {{"other_value"}}
+        os.environ["REMUDA_SILENCE"] = "other_value"
+        assert errors(lambda _: {read}) == []
     """)
 
 
@@ -292,57 +303,61 @@ def test_a_generator_that_changes_what_calls_use_is_named(scripts):
 DRAWS = """
     import functools, random, warnings
     import numpy as np
-    def warned(function, items=range(40)):
-        with warnings.catch_warnings(record=True) as caught:
-            warnings.simplefilter("always")
-            results = list(client.map(function, items))
-        assert all("SeedSequence" in str(it.message) for it in caught)
-        return len(caught), len(set(results)), results
+    warnings.simplefilter("error", remuda.RemudaWarning)
+    def drawn(function, items=range(40)):
+        results = list(client.map(function, items).results(errors="return"))
+        codes = [it.code for it in results if isinstance(it, remuda.ResultDiffers)]
+        return codes, len(set(results)), results
 """
 
 
-def test_the_global_generators_are_not_copied_and_own_seeds_give_no_warning(scripts):
+def test_the_global_generators_are_not_copied_and_own_seeds_are_accepted(scripts):
     text = """
     from random import random as draw
     from numpy.random import rand
     import scipy.stats
     normal, unused = scipy.stats.norm(), np.random.RandomState(0)
     for function in (lambda _: draw(), lambda _: rand(), lambda _: normal.rvs() + 0 * id(unused)):
-        assert warned(function)[:2] == (0, 40)
+        assert drawn(function)[:2] == ([], 40)
     seeds = np.random.SeedSequence(7).spawn(40)
     def simulate(seed):
         return np.random.default_rng(seed).random()
-    assert warned(simulate, seeds) == (0, 40, list(map(simulate, seeds)))
-    assert warned(lambda it: it.random(), map(random.Random, range(40)))[:2] == (0, 40)
+    assert drawn(simulate, seeds) == ([], 40, list(map(simulate, seeds)))
+    assert drawn(lambda it: it.random(), map(random.Random, range(40)))[:2] == ([], 40)
     """
     scripts.run(DRAWS + text)
 
 
-def test_a_captured_generator_gives_one_warning_and_the_same_answer_in_each_run(scripts):
+def test_a_draw_from_a_copied_generator_raises_unless_the_script_waives_that(scripts):
     scripts.write(
         {"noise.py": "import random\nOWN = random.Random(1)\ndef draw(_): return OWN.random()"}
     )
     text = """
     import noise
+    refused = ["copied_value"] * 40
     for generator in (random.Random(0), np.random.default_rng(0), np.random.RandomState(0)):
-        first = warned(lambda _: generator.random())
-        assert first[:2] == (1, 1) and first == warned(lambda _: generator.random())
-        assert warned(functools.partial(lambda it, _: it.random(), generator))[0] == 1
-        assert warned(lambda it: it.random(), [generator] * 40)[0] == 1
-    assert warned(noise.draw)[0] == 1
+        os.environ["REMUDA_SILENCE"] = "copied_value"
+        first = drawn(lambda _: generator.random())
+        assert first[:2] == ([], 1) and first == drawn(lambda _: generator.random())
+        del os.environ["REMUDA_SILENCE"]
+        assert drawn(lambda _: generator.random())[0] == refused
+        assert drawn(functools.partial(lambda it, _: it.random(), generator))[0] == refused
+        # The first copy gives the numbers that the script would get.
+        assert drawn(lambda it: it.random(), [generator] * 40)[0][:39] == refused[1:]
+    assert drawn(noise.draw)[0] == refused
     """
     scripts.run(DRAWS + text)
 
 
-def test_a_seed_of_the_script_that_calls_do_not_have_gives_a_warning(scripts):
+def test_a_seed_of_the_script_that_calls_do_not_have_raises(scripts):
     text = """
     np.random.seed(0)
     def own(n):
         np.random.seed(n)
         return np.random.rand()
-    assert warned(lambda _: np.random.rand())[0] == 1
-    assert warned(own) == (0, 40, list(map(own, range(40))))
-    assert warned(abs)[0] == 0
+    assert drawn(lambda _: np.random.rand())[0] == ["other_value"] * 40
+    assert drawn(own) == ([], 40, list(map(own, range(40))))
+    assert drawn(abs)[0] == []
     """
     scripts.run(DRAWS + text)
 
@@ -356,8 +371,8 @@ def test_a_local_cluster_inherits_the_environment_and_keeps_it_out_of_jobs(monke
     with remuda.LocalCluster(1, folder=tmp_path / "cluster") as cluster:
         assert cluster.client.map(lambda _: read() == secret[::-1][::-1], [0])[0]
         monkeypatch.setenv("TRIAL_MODE", "later")
-        with pytest.warns(remuda.RemudaWarning, match="TRIAL_MODE has changed"):
-            assert cluster.client.submit(read).result() == secret
+        with pytest.raises(remuda.ResultDiffers, match="TRIAL_MODE"):
+            cluster.client.submit(read).result()
         assert cluster.client.options(env=["TRIAL_MODE"]).submit(read).result() == "later"
     monkeypatch.setenv("TRIAL_MODE", hidden := os.urandom(16).hex())
     with remuda.LocalCluster(1, folder=tmp_path / "cluster") as cluster:
@@ -366,15 +381,22 @@ def test_a_local_cluster_inherits_the_environment_and_keeps_it_out_of_jobs(monke
     assert not any(hidden.encode() in it.read_bytes() for it in files)
 
 
-def test_a_variable_that_calls_lack_is_named(scripts):
+def test_a_call_that_reads_a_variable_that_it_lacks_raises(scripts):
     scripts.env["TRIAL_MODE"] = "full"
-    printed = scripts.run("""
+    scripts.write(
+        {"mode.py": "import os\ndef read(): return os.getenv('TRIAL_MODE')\ndef one(): return 1"}
+    )
+    scripts.run("""
+        import mode
         def read():
             return os.getenv("TRIAL_MODE", "default")
-        print(client.submit(read).result(), client.options(env={"TRIAL_MODE": None}).submit(read).result())
+        prepared = client.options(initializer=lambda: os.environ.update(TRIAL_MODE="set"))
+        for function in (read, mode.read):
+            assert client.submit(function).exception().code == "other_value"
+            assert client.options(env={"TRIAL_MODE": None}).submit(function).result() == "full"
+            assert prepared.submit(function).result() == "set"
+        assert client.submit(mode.one).result() == 1
     """)
-    assert printed == "default full"
-    assert scripts.stderr.count("options(env=['TRIAL_MODE'])") == 1
 
 
 LOADS_ONCE = """

@@ -15,7 +15,7 @@ from .._on_worker._parcels import ERROR, WARNINGS, Pointer
 from .._on_worker._report import printed
 from .._output import Entry
 from .._packing._modules import local_file
-from .._rebuild import load_result
+from .._released._results import load_result
 from .._stored import read_whole
 
 # One map shows this many different lines, of this length, and this many different warnings.

@@ -59,6 +59,8 @@ class Digester:
         self.unstable: list[str] = []
         # True if a library's object has parts without a value, as a registry or a logger has.
         self.has_machinery = False
+        # The digests, in their own order, of the dicts whose order has not counted.
+        self.ignored_orders: set[str] = set()
         self._lock_count = 0
         self._tried: set[int] = set()
         self._open: set[int] = set()
@@ -113,7 +115,10 @@ class Digester:
 
     def _pairs(self, items: Any, is_ordered: bool) -> list[tuple[object, object]]:
         pairs = [(self.form(key), self.form(value)) for key, value in items]
-        return pairs if is_ordered else sorted(pairs, key=lambda pair: encoded(pair[0]))
+        if is_ordered or len(pairs) < 2:
+            return pairs
+        self.ignored_orders.add(_hash(encoded(pairs)))
+        return sorted(pairs, key=lambda pair: encoded(pair[0]))
 
     def definition(self, value: Any) -> object:
         """Returns the form of a function, a class or a module."""

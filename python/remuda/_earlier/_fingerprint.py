@@ -12,6 +12,7 @@ import hashlib
 import os
 import re
 import sys
+from collections.abc import Iterable
 from typing import Any
 
 from .. import _scope
@@ -28,6 +29,7 @@ from ._record import (
     INPUT,
     KEYWORD,
     LISTING,
+    ORDER,
     SCRIPT,
     VERSION,
     Record,
@@ -57,61 +59,37 @@ def of_object(connection: Connection, value: object) -> str:
     return walk.hash((sorted(parts.items()), Stamps(connection).exact(paths)))
 
 
+def call_at(position: int) -> bytes:
+    """Returns the fingerprint of a call of a resumed map. Its items are equal in each run."""
+    return position.to_bytes(4, "big")
+
+
 class Fingerprint:
     """Takes the items of a map as they are read, and then its function."""
 
-    def __init__(self, connection: Connection) -> None:
-        self._walk, self._stamps = Walk(), Stamps(connection)
-        self._walk.is_ordered = False
-        self._items = hashlib.blake2b(digest_size=16)
-        # The first items as a range, as long as they are single numbers at equal distances.
-        self._numbers = range(0)
-        self._is_range = True
+    def __init__(self, connection: Connection, walk: Walk) -> None:
+        self._walk = walk
+        self._stamps = Stamps(connection)
+        # See `Context.named`.
+        self.named: dict[str, dict[str, str]] = {}
+        # An example of the URLs that items name. Nothing tells if their content has changed.
+        self.url = ""
 
-    def add(self, item: Any) -> None:
-        """Adds the arguments of one call, or a range of numbers for all calls."""
-        if self._is_range and self._extend_range(item):
-            return
-        self._is_range = False
-        self._items.update(encoded(self._walk.form_of_part("an item", item)))
-
-    def of_item(self, item: Any) -> bytes:
-        """Returns the form of one call's arguments, with the state of the files that they name.
-
-        Only the jobs of release 0.4.0 have these.
-        """
+    def of_call(self, item: Any) -> tuple[bytes, list[str]]:
+        """Returns the form of one call's arguments, and the paths among them that have files."""
         form, paths = self._form_and_paths(item)
-        if paths:
-            for files in self._stamps.listings(paths, [os.getcwd()]).values():
-                paths += files
-        return encoded((form, [(it, stamp) for it in paths if (stamp := self._stamps.of(it))]))
+        for path in paths:
+            if _URL.match(path):
+                self.url = path
+            elif path not in self.named and (files := self._stamps.at(path)):
+                self.named[path] = files
+        return encoded(form), paths and [path for path in paths if path in self.named]
 
     def _form_and_paths(self, item: Any) -> tuple[object, list[str]]:
-        walk = self._walk
-        # The order of a dict may decide a result, and in doubt a call runs.
-        walk.is_ordered = True
-        form = walk.form_of_part("an item", item)
-        paths = sorted(walk.paths)
-        walk.paths.clear()
+        form = self._walk.form_of_part("an item", item)
+        paths = sorted(self._walk.paths)
+        self._walk.paths.clear()
         return form, paths
-
-    def _extend_range(self, item: Any) -> bool:
-        if type(item) is range:
-            self._numbers = item
-            return True
-        if len(item) != 1 or type(number := item[0]) is not int:
-            return False
-        known = self._numbers
-        start = known.start if known else number
-        step = known.step if len(known) > 1 else number - start if known else 1
-        if step == 0 or number != start + step * len(known):
-            return False
-        self._numbers = range(start, number + step, step)
-        return True
-
-    def of_items(self) -> str:
-        numbers = self._numbers
-        return self._walk.hash((list(numbers[:2]), len(numbers), self._items.digest()))
 
     def record(self, function: object, options: Options, code: Code) -> Record:
         walk = self._walk
@@ -157,19 +135,27 @@ class Fingerprint:
             function.keywords.items() if isinstance(function, functools.partial) else ()
         ):
             around[KEYWORD + name] = walk.hash(walk.form_of_part(KEYWORD + name, value))
+        inputs = self._inputs(walk.paths, code)
+        self.named[""] = self._stamps.exact(filter(None, map(input_of, inputs)))
+        return Record(parts, {**around, **inputs})
+
+    def _inputs(self, named: Iterable[str], code: Code) -> dict[str, str]:
+        """Returns the entries of a `Record` for the files and folders at these paths."""
+        walk = self._walk
+        inputs = {}
         # Code counts by its content.
         script = _modules.attributes(sys.modules.get(_scope.MAIN)).get("__file__")
         own = {os.path.abspath(it) for it in (script, *code.files.values()) if isinstance(it, str)}
-        paths = sorted(it for it in walk.paths if not walk.only_writes.get(os.path.abspath(it)))
+        paths = sorted(it for it in named if not walk.only_writes.get(os.path.abspath(it)))
         for folder, files in self._stamps.listings(paths, [os.getcwd(), *own]).items():
             paths += files
             # Otherwise a new file is more likely an output.
             if not walk.words.isdisjoint(_LISTS_FOLDERS):
-                around[LISTING + folder] = walk.digest(files)
+                inputs[LISTING + folder] = walk.digest(files)
         for path in paths:
             if (stamp := self._stamps.of(path)) and os.path.abspath(path) not in own:
-                around[INPUT + path] = stamp
-        return Record(parts, around)
+                inputs[INPUT + path] = stamp
+        return inputs
 
     def local_files(self) -> set[str]:
         """Returns the local files that the items and the recorded code name."""
@@ -185,30 +171,68 @@ class Fingerprint:
 
 
 class FingerprintForReuse(Fingerprint):
-    """Keeps the files that a map names apart from its digests, because some may be outputs."""
+    """Knows each call by its own arguments."""
 
     def __init__(self, connection: Connection) -> None:
-        super().__init__(connection)
-        self._walk = self.walk = WalkForReuse(connection)
-        # See `Context.named`.
-        self.named: dict[str, dict[str, str]] = {}
-        # An example of the URLs that items name. Nothing tells if their content has changed.
-        self.url = ""
-
-    def of_call(self, item: Any) -> tuple[bytes, list[str]]:
-        """Returns the form of one call's arguments, and the paths among them that have files."""
-        form, paths = self._form_and_paths(item)
-        for path in paths:
-            if _URL.match(path):
-                self.url = path
-            elif path not in self.named and (files := self._stamps.at(path)):
-                self.named[path] = files
-        return encoded(form), paths and [path for path in paths if path in self.named]
+        self.walk = WalkForReuse(connection)
+        super().__init__(connection, self.walk)
 
     def record(self, function: object, options: Options, code: Code) -> Record:
         self.walk.is_in_function = True
+        return super().record(function, options, code)
+
+
+class FingerprintForResume(Fingerprint):
+    """Makes one digest of all items, by which a later run finds the map."""
+
+    def __init__(self, connection: Connection) -> None:
+        super().__init__(connection, Walk())
+        self._items = hashlib.blake2b(digest_size=16)
+        # Another order of a dict finds the same map. It may decide a result, so it counts as a change.
+        self._walk.is_ordered = False
+        self._orders = hashlib.blake2b(digest_size=16)
+        # The first items as a range, as long as they are single numbers at equal distances.
+        self._numbers = range(0)
+        self._later_count = 0
+        # See `Context.named_by`.
+        self.named_by: dict[str, list[str]] = {}
+
+    def add(self, item: Any) -> None:
+        """Adds the arguments of one call, or a range of numbers for all calls."""
+        if not self._later_count and self._extend_range(item):
+            return
+        form, paths = self.of_call(item)
+        self._items.update(form)
+        self._orders.update(encoded(sorted(self._walk.ignored_orders)))
+        self._walk.ignored_orders.clear()
+        if paths:
+            self.named_by[call_at(len(self._numbers) + self._later_count).hex()] = paths
+        self._later_count += 1
+
+    def _extend_range(self, item: Any) -> bool:
+        if type(item) is range:
+            self._numbers = item
+            return True
+        if len(item) != 1 or type(number := item[0]) is not int:
+            return False
+        known = self._numbers
+        start = known.start if known else number
+        step = known.step if len(known) > 1 else number - start if known else 1
+        if step == 0 or number != start + step * len(known):
+            return False
+        self._numbers = range(start, number + step, step)
+        return True
+
+    def of_items(self) -> str:
+        numbers = self._numbers
+        return self._walk.hash((list(numbers[:2]), len(numbers), self._items.digest()))
+
+    def record(self, function: object, options: Options, code: Code) -> Record:
+        of_items = list(self.named)
         record = super().record(function, options, code)
-        self.named[""] = self._stamps.exact(filter(None, map(input_of, record.surroundings)))
+        record.surroundings[ORDER] = self._orders.hexdigest()
+        # Checkpoints, and the results of jobs without stamps, depend on all files alike.
+        record.surroundings.update(self._inputs(of_items, code))
         return record
 
 

@@ -54,7 +54,7 @@ class Generation:
 
         Its results are stored under their present state, so they must not come from an earlier one.
         """
-        changes = record.changes_for_reuse(self._records.get(name, record))
+        changes = record.changes(self._records.get(name, record))
         if changes or any(map(self._has_changed, files)):
             self.begin()
         self._records[name] = record

@@ -18,9 +18,10 @@ LISTING = "the files in "
 DOCSTRING = "the docstring of "
 SCRIPT = "the script"
 KEYWORD = "the keyword "
+ORDER = "the order of a dict in an item"
 _RESOURCES = ("the option cpus", "the option resources")
 
-# The files that travel, but count for reuse only if a call has read them.
+# The files that travel, but count only if a call has read them.
 _ONLY_IF_READ = re.compile(
     r".*(\.py|\.pyi|\.md|\.rst|\.ipynb|/(README|LICENSE)[^/]*|\.(dist|egg)-info/.*)"
 )
@@ -36,7 +37,25 @@ class Record:
     fingerprint: dict[str, str]
     surroundings: dict[str, str]
 
-    def changes(self, before: Record) -> list[str]:
+    def changes(self, before: Record, has_stamps: bool = False) -> list[str]:
+        """Returns the changes after which all calls run again.
+
+        For a job that `has_stamps`, that leaves out the files which `Review` compares.
+        """
+
+        def counts(key: str) -> bool:
+            if key.startswith(FILE):
+                return not (_ONLY_IF_READ.fullmatch(key) if has_stamps else key.endswith(".py"))
+            return key not in (SCRIPT, *_RESOURCES) and not (
+                has_stamps and key.startswith((INPUT, LISTING))
+            )
+
+        # A script may import a package in one run and not in the next, and older jobs lack the rest.
+        optional = (VERSION, DOCSTRING, KEYWORD, ORDER)
+        others = _differences(self.surroundings, before.surroundings, optional)
+        return self._changes_of_code(before) + list(filter(counts, others))
+
+    def _changes_of_code(self, before: Record) -> list[str]:
         """Names the parts of the fingerprint that differ."""
         # Releases before 0.4.0 recorded no docstrings.
         found = _differences(self.fingerprint, before.fingerprint, (DOCSTRING,))
@@ -45,32 +64,6 @@ class Record:
             at = found.index(FUNCTION)
             found[at : at + 1] = [key for key in others if key.startswith(KEYWORD)] or [FUNCTION]
         return found
-
-    def other_changes(self, before: Record) -> list[str]:
-        # A script may import a package in one run and not in the next, and calls may make files.
-        optional = (VERSION, INPUT, LISTING, DOCSTRING, KEYWORD)
-        return _differences(self.surroundings, before.surroundings, optional)
-
-    def new_inputs(self, before: Record) -> list[str]:
-        return sorted(
-            key for key in self.surroundings.keys() - before.surroundings if key.startswith(INPUT)
-        )
-
-    def changes_for_reuse(self, before: Record, is_observed: bool = False) -> list[str]:
-        """Returns the changes after which all calls run again.
-
-        For a job that `is_observed`, that leaves out the files of which its reads say more.
-        """
-
-        def counts(key: str) -> bool:
-            if key.startswith(FILE):
-                return not (_ONLY_IF_READ.fullmatch(key) if is_observed else key.endswith(".py"))
-            return key not in (SCRIPT, *_RESOURCES) and not (
-                is_observed and key.startswith((INPUT, LISTING))
-            )
-
-        others = _differences(self.surroundings, before.surroundings, (VERSION, DOCSTRING, KEYWORD))
-        return self.changes(before) + list(filter(counts, others))
 
 
 def input_of(key: str) -> str:

@@ -21,21 +21,23 @@ from .._errors import ClusterError, FunctionChanged, JobNotFound, say, warn
 from .._native import Reuse
 from .._options import Options
 from .._parts import Part, joined, whole
+from .._released import _map_digests
 from .._sending._submission import Arguments, Calls, name_of, prepare_map
 from .._stored import read_whole
-from . import _fingerprint, _released_digests
+from ._fingerprint import FingerprintForResume
 from ._generation import generation
 from ._late_calls import LateCalls
 from ._record import Record, listed
 from ._renewal import Renewal
 from ._sent_packages import SentPackages
-from ._staleness import Context, Present
+from ._staleness import Comparison, Context, Present
 
 Resume = Union[bool, Literal["anyway", "auto"]]
 
 # `key` and `counter` give the job's UUID. `record` points to a `Record`. `origins` are the first jobs
-# of the maps whose results are arguments, and `after` are all their parts. Release 0.2.0 wrote only
-# `key`, `counter` and `function`; `has_released` says that it has used the name.
+# of the maps whose results are arguments, and `after` are all their parts. `context` points to a
+# `Context`, and `has_stamps` says that it has the named files. Release 0.2.0 wrote only `key`, `counter`
+# and `function`; `has_released` says that it has used the name.
 Mark = dict[str, Any]
 
 _FINAL = ("done", "failed", "cancelled")
@@ -160,10 +162,8 @@ class NamedMap:
 
         `upstream` has the key and the first job of each source.
         """
-        fingerprint, released = (
-            _fingerprint.Fingerprint(self._connection),
-            _released_digests.Items(),
-        )
+        fingerprint = FingerprintForResume(self._connection)
+        released = _map_digests.Items()
         looks_back = self._resume and self._has_released and not arguments.sources
         digests = [fingerprint.add, released.add] if looks_back else [fingerprint.add]
         if upstream:
@@ -177,8 +177,7 @@ class NamedMap:
         self._package_changes = functools.cache(
             SentPackages(self._connection, calls.code).changes_since
         )
-        # "mine" is a whole environment, most of which has nothing to do with the map.
-        self._has_chosen_packages = options.packages != "mine"
+        self._context = Context(named=fingerprint.named, named_by=fingerprint.named_by)
         if self._resume in (True, "auto") and (doubts := fingerprint.doubts()):
             warn(
                 "unstable_pickle",
@@ -196,7 +195,7 @@ class NamedMap:
             older = _history(self._connection, repr((user, self._name, released.digest())))
             if older.parts and self._owns(older.parts[0].job):
                 history = older
-                mark["function"] = _released_digests.of_function(function, options.modules)
+                mark["function"] = _map_digests.of_function(function, options.modules)
         while not (parts := self._go_on(calls, history, mark, record, name_of(function))):
             # Another process took this counter first.
             history = _history(self._connection, history.key, known=history.counter)
@@ -235,21 +234,24 @@ class NamedMap:
     ) -> list[Part]:
         connection = self._connection
         parts = self._kept(history, mark, record, function) if self._resume else []
-        present = Present(calls, Context()) if self._resume else None
+        present = Present(calls, self._context) if self._resume else None
         renewal = None
         self.check = None
-        if present and parts and "context" in history.marks[-1]:
-            if self._resume != "anyway" and whole(connection, parts[0].job)[0].is_active:
+        if present and parts and self._resume == "anyway":
+            present.context.links.update(Comparison(present, [], parts[-1].job).context.links)
+        elif present and parts:
+            is_active = whole(connection, parts[0].job)[0].is_active
+            if is_active:
                 self.check = LateCalls(present, self._name, parts, parts[-1].job).problem
-            renewal = Renewal(present, parts, len(calls), keeps_all=self._resume == "anyway")
-        if parts and self._resume != "anyway":
-            self._warn_of_other_changes(history, record, function, renewal)
+            renewal = Renewal(present, parts, len(calls), is_active)
         job = Reuse.job_id(history.key, history.counter)
         reused = None
-        if renewal and renewal.changes:
+        if renewal and (renewal.changes or renewal.change_for_unfinished):
             reused = self._renew(history, renewal, job)
             parts = []
             self.check = None
+        elif renewal:
+            self._warn_of_accepted_changes(history, record, function)
         missing = joined([run for part in parts for run in _missing(connection, part).items()])
         if not parts or missing:
             mark = {
@@ -260,6 +262,7 @@ class NamedMap:
             }
             if present:
                 mark["context"] = calls.store(present.context.encoded())
+                mark["has_stamps"] = True
             try:
                 retry = (parts[0].job, missing) if parts else None
                 is_repair = bool(parts and self._changes(history, mark, record, function))
@@ -280,11 +283,7 @@ class NamedMap:
             if not parts:
                 return [Part.of(job, [(0, len(calls))])]
         elif all(part.job != self._named for part in parts):
-            if not connection.jobs.record_reuse(parts[0].job, self._name):
-                warn(
-                    "kept_settings",
-                    f"the name {self._name!r} stays with job {self._named} until the masters are upgraded",
-                )
+            connection.jobs.record_reuse(parts[0].job, self._name)
         summary, _, active = whole(connection, parts[0].job)
         self.ended = [part.job for part in parts if part.job not in active]
         again = sum(end - start for start, end in missing)
@@ -293,7 +292,7 @@ class NamedMap:
         counts = {"still to come": len(calls) - done - again, "submitted again": again}
         rest = "".join(f", {count} {what}" for what, count in counts.items() if count > 0)
         rest += str(renewal.caveats) if renewal else ""
-        # A script of release 0.2.0 does not expect the line.
+        # The recorded checks of release 0.2.0 expect silence.
         if self._resume == "auto" or "function" not in mark:
             say("reused", f"took up {self._name!r}: {done} of {len(calls)} results are there{rest}")
         earlier = [part.without_items(missing) for part in parts]
@@ -301,13 +300,22 @@ class NamedMap:
 
     def _renew(self, history: History, renewal: Renewal, job: str) -> _native.Reused | None:
         """Returns the results for a new first job. No further part could replace a done call."""
-        # With True, a script counts on its results, so it gets a warning that it can make an error.
-        (say if self._resume == "auto" else warn)(
-            "not_reused",
-            f"{renewal.stale_count} done calls of {self._name!r} run again after a change of "
-            f"{listed(renewal.changes, '')}{renewal.caveats}. client.job({history.parts[0].job!r}) has "
-            'the old results; resume="anyway" would have kept them',
-        )
+        changes = listed(renewal.changes, "")
+        if changes and self._resume != "auto":
+            raise self._refusal(changes)
+        if changes:
+            say(
+                "not_reused",
+                f"{len(renewal.changes)} done calls of {self._name!r} run again after a change of "
+                f"{changes}{renewal.caveats}. client.job({history.parts[0].job!r}) has the old "
+                'results; resume="anyway" would have kept them',
+            )
+        else:
+            say(
+                "not_reused",
+                f"the unfinished calls of {self._name!r} start anew after a change of "
+                f"{renewal.change_for_unfinished}{renewal.caveats}",
+            )
         self._cancel(history)
         # An interpreter of this run may have loaded the old state.
         generation.begin()
@@ -343,33 +351,36 @@ class NamedMap:
             )
             return []
         if changes and self._resume != "anyway":
-            raise FunctionChanged(
-                f"this has changed since the job {self._name!r} began: {changes}. Give "
-                'resume="auto", resume=False or another name to start anew, or resume="anyway" to '
-                "keep the finished results and compute the rest with the new function"
-            )
+            raise self._refusal(changes)
         # Waiting calls would miss the arguments that an earlier stage now computes again.
         if changes or not set(mark["after"]) <= set(last.get("after", ())):
             self._cancel(history)
         return history.parts
 
+    def _refusal(self, changes: str) -> FunctionChanged:
+        return FunctionChanged(
+            f"this has changed since the job {self._name!r} began: {changes}. Give "
+            'resume="auto" to compute again what depends on that, resume=False or another name to '
+            'start anew, or resume="anyway" to keep the finished results and compute only the rest'
+        )
+
     def _changes(self, history: History, mark: Mark, record: Record, function: str) -> str:
         last = history.marks[-1]
         if "record" in last:
-            changes = record.changes(self._record(last))
-            if self._has_chosen_packages:
-                # A package that is only added, as for calls that failed without it, keeps the results.
-                changes += self._package_changes(history.parts[-1].job).replaced
-            return listed(changes, function)
+            return listed(self._changes_since(history.parts[-1], last, record), function)
         is_same = last.get("function") == mark.get("function")
         return "" if is_same else f"the function {function}, or a value that it uses"
+
+    def _changes_since(self, part: Part, mark: Mark, record: Record) -> list[str]:
+        changes = record.changes(self._record(mark), "has_stamps" in mark)
+        return changes + self._package_changes(part.job)
 
     def _continued(self, history: History, record: Record) -> str | None:
         """Returns the last part, if its checkpoints are from the same code and files."""
         last = history.marks[-1]
-        is_same = "record" in last and not record.changes_for_reuse(self._record(last))
+        is_same = "record" in last and not record.changes(self._record(last))
         job = history.parts[-1].job
-        return job if is_same and not self._package_changes(job).replaced else None
+        return job if is_same and not self._package_changes(job) else None
 
     def _start_anew(self, history: History, reason: str) -> list[Part]:
         say("not_reused", f"{self._name!r} starts anew, because {reason}")
@@ -383,20 +394,13 @@ class NamedMap:
     def _record(self, mark: Mark) -> Record:
         return Record(**json.loads(self._read(mark["record"])))
 
-    def _warn_of_other_changes(
-        self, history: History, record: Record, function: str, renewal: Renewal | None
-    ) -> None:
-        marks = (mark for part, mark in zip(history.parts, history.marks) if part.pieces)
+    def _warn_of_accepted_changes(self, history: History, record: Record, function: str) -> None:
+        """Names the changes before the last part. Only resume="anyway" keeps results across those."""
         changes: list[str] = []
-        for mark in {it["record"]: it for it in marks if "record" in it}.values():
-            before = self._record(mark)
-            changes += record.changes(before) + (
-                renewal.unexplained(record, before) if renewal else record.other_changes(before)
-            )
-        for part in history.parts:
-            if part.pieces:
-                changes += self._package_changes(part.job).all()
-        if changes and not (renewal and renewal.keeps_nothing()):
+        for part, mark in zip(history.parts[:-1], history.marks):
+            if part.pieces and "record" in mark:
+                changes += self._changes_since(part, mark, record)
+        if changes:
             warn(
                 "older_code",
                 f"the map {self._name!r} keeps results from before a change of: "

@@ -20,6 +20,7 @@ from .._connection import Connection
 from .._errors import ClusterError, JobNotFound, say, warn
 from .._options import Options
 from .._parts import Part, Run, joined, whole
+from .._released._call_digests import ReleasedFingerprint
 from .._sending._submission import Arguments, Calls, name_of, prepare_map
 from .._stored import read_whole
 from ._fingerprint import Fingerprint, FingerprintForReuse
@@ -44,7 +45,7 @@ class _Items:
         # The paths with files that each item names, by its position.
         self.paths: dict[int, list[str]] = {}
         # The same in the form of release 0.4.0.
-        self.released = Fingerprint(connection) if has_released_jobs else None
+        self.released = ReleasedFingerprint(connection) if has_released_jobs else None
         self.all_released = bytearray()
 
     def add(self, items: tuple[Any, ...] | range) -> None:
@@ -228,8 +229,7 @@ class ReusingMap:
                 before = Record(**json.loads(self._read(mark["record"])))
                 is_observed = "context" in mark
                 now = record if is_observed else released or record
-                differences = now.changes_for_reuse(before, is_observed)
-                differences = differences or packages.changes_since(job).all()
+                differences = now.changes(before, is_observed) or packages.changes_since(job)
             except ClusterError as error:
                 # The loss of one old job's files must not stop all later maps. An outage does stop this one.
                 if error.code != "deleted":

@@ -30,17 +30,6 @@ class _Installed:
     folder: str
 
 
-@dataclasses.dataclass
-class Changes:
-    """The packages that differ, in words for a message."""
-
-    replaced: list[str] = dataclasses.field(default_factory=list)
-    added_or_removed: list[str] = dataclasses.field(default_factory=list)
-
-    def all(self) -> list[str]:
-        return self.replaced + self.added_or_removed
-
-
 class SentPackages:
     """The packages of a map that is about to be submitted."""
 
@@ -49,20 +38,19 @@ class SentPackages:
         self._trees = [tree.pointer for tree in code.trees[len(code.trees) - code.package_trees :]]
         self._files = functools.cache(self._read_files)
 
-    def changes_since(self, job: str) -> Changes:
-        changes = Changes()
+    def changes_since(self, job: str) -> list[str]:
+        """Returns the packages that differ, in words for a message."""
         earlier_trees = self._trees_of(job) if self._trees else []
         # If only one side has packages, the option itself has changed, which the record shows.
         if not earlier_trees or earlier_trees == self._trees:
-            return changes
+            return []
         now = self._installed(self._trees)
         before = self._installed(earlier_trees)
-        for name in sorted(now.keys() | before.keys()):
-            if name not in now or name not in before:
-                changes.added_or_removed.append(f"the package {name}")
-            elif not self._are_equal(now[name], before[name]):
-                changes.replaced.append(f"the package {name}")
-        return changes
+        return [
+            f"the package {name}"
+            for name in sorted(now.keys() | before.keys())
+            if name not in now or name not in before or not self._are_equal(now[name], before[name])
+        ]
 
     def _trees_of(self, job: str) -> list[Pointer]:
         program, _ = self._connection.jobs.describe(job)

@@ -42,7 +42,7 @@ class Context:
     uploads: dict[str, Pointer] = dataclasses.field(default_factory=dict)
     # The stamps of the files at each path that an item names. Those of the function are under "".
     named: dict[str, dict[str, str]] = dataclasses.field(default_factory=dict)
-    # Those paths by the fingerprints of their calls.
+    # Those paths by the fingerprints of their calls. A resumed map has `call_at` for these.
     named_by: dict[str, list[str]] = dataclasses.field(default_factory=dict)
 
     def encoded(self) -> bytes:
@@ -109,13 +109,13 @@ class Comparison:
         self._present = present
         self._is_newest = is_newest
         header = pickle.loads(connection.jobs.describe(base)[0] or b"")
-        stored = (header["reuse"] or header["resume"]).get("context")
+        stored = (header.get("reuse") or header["resume"]).get("context")
         self.context = (
             Context(**json.loads(read_whole(connection, stored))) if stored else Context()
         )
         self._submitted_ns = connection.jobs.status(base).submitted_us * 1000
         self.observed = Observed(connection, parts, self.context.links)
-        self.code = self._code_difference(_own_tree(header["code"], header["package_trees"]))
+        self.code = self._code_difference(_own_tree(header["code"], header.get("package_trees", 0)))
         self.uploads = self._upload_difference()
         self._sent_changes = set[str]().union(*self.code, *self.uploads)
         self._changed_listings = {
@@ -148,16 +148,8 @@ class Comparison:
 
     def judge(self, group: Group) -> Verdict:
         if not group.link:
-            return self._with(
-                Verdict(),
-                [
-                    Read(
-                        _reads.UNSEEN,
-                        "what calls of an earlier release have read",
-                        _reads.RUNS_CODE,
-                    )
-                ],
-            )
+            unseen = Read(_reads.UNSEEN, "what unobserved calls have read", _reads.RUNS_CODE)
+            return self._with(Verdict(), [unseen])
         lost = Verdict("the record of what calls have read")
         for link in self.observed.chain(group.link, self._of_links):
             before, reads = self.observed.links[link]

@@ -11,7 +11,7 @@ from .._errors import ClusterError, JobNotFound
 from .._on_worker._parcels import Pointer
 from .._parts import whole
 from .._stored import Stored, read_whole, store_bytes
-from ._named import NamedFiles
+from ._review import Review
 from ._staleness import Caveats, Comparison, Present
 from ._walk import WalkForReuse
 
@@ -78,20 +78,13 @@ class Survey:
             return
         _, parts, active = whole(connection, job)
         comparison = Comparison(self.present, parts, job, is_newest)
-        # The fingerprints of release 0.4.0 have the named files in them.
-        now = self.present.context if "context" in mark else comparison.context
-        named = NamedFiles(comparison, now, self._walk.folders, self._walk.entries)
+        review = Review(comparison, self.present.context, self._walk.folders, self._walk.entries)
         # A call that ends from now on has not been compared.
         usable = [HIDDEN] * len(calls) if active else calls[:]
-        is_stale = self._judge(comparison, named, calls, usable)
+        is_stale = self._judge(comparison, review, calls, usable)
         if active:
             self._reasons = {**dict.fromkeys(calls), **self._reasons}
-            # The unfinished calls would use the old files, or may have read them.
-            is_stale |= (
-                bool(comparison.code.changed)
-                or any(comparison.uploads)
-                or named.has_replaced_files()
-            )
+            is_stale |= bool(review.change_for_unfinished())
         self.has_changes |= is_stale
         if not is_stale and b"".join(calls) == self.fingerprints:
             self.unchanged.add(job)
@@ -101,15 +94,14 @@ class Survey:
             self.usable[job] = self._stored[-1].pointer
 
     def _judge(
-        self, comparison: Comparison, named: NamedFiles, calls: list[bytes], usable: list[bytes]
+        self, comparison: Comparison, review: Review, calls: list[bytes], usable: list[bytes]
     ) -> bool:
         """Enters the done calls into `usable`. Returns true if any call is stale."""
-        of_items = named.changes_by_call()
+        of_items = review.changes_by_call()
         is_stale = False
         found: list[int] = []
         for group in comparison.observed.groups:
-            verdict = comparison.judge(group)
-            change = verdict.change or named.change_for_all(verdict.is_opaque)
+            change = review.change_of(group)
             for item in group.items:
                 call = calls[item]
                 if change or call in of_items:
@@ -120,8 +112,6 @@ class Survey:
                 else:
                     usable[item] = call
                     found.append(item)
-            if not change:
-                comparison.keep(group)
         if not self._may_move:
             found = [
                 item

@@ -12,12 +12,13 @@ import importlib.machinery
 import os
 import sys
 import types
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
 from .. import _draws
 from .._packing import _modules, _settings
-from . import _notices
+from . import _differences, _notices
+from ._differences import Difference
 
 if TYPE_CHECKING:
     from .._earlier._digest import Digester
@@ -36,6 +37,8 @@ class ModuleState(NamedTuple):
     remarks: list[str]
     # The environment variables that the module reads and the script has.
     variables: list[str]
+    # The functions and classes that were edited after the import.
+    differences: Sequence[Difference] = ()
 
 
 def entries(module: types.ModuleType) -> dict[str, Any]:
@@ -93,6 +96,9 @@ class Imports:
 
     def has_local_modules(self) -> bool:
         return bool(self._fresh)
+
+    def local_modules(self) -> Iterator[object]:
+        return map(sys.modules.get, self._fresh)
 
     def after(self, name: str, hook: Callable[[types.ModuleType], None]) -> None:
         """Calls `hook` with a module once it is imported."""
@@ -184,17 +190,19 @@ class Imports:
                 self._replace(module, key, self._unpack(state.values[key]))
             except Exception:
                 if key not in now or digest != digest_of(now[key]):
-                    different.append(f"{module.__name__}.{key}")
+                    different.append(key)
         for key, value in entries(module).items():
             if key in state.digests and _draws.is_generator(type(value)):
                 _draws.loaded.append(value)
-        if different:
-            _notices.note_once(
-                "other_value",
-                f"calls see another value of {', '.join(different[:5])} than the script has, because "
-                f"workers import the module {module.__name__} from its file. Pass the value as an "
-                "argument, or set it in an initializer",
+        for key in different:
+            text = (
+                f"calls see another value of {module.__name__}.{key} than the script has, because "
+                "workers import that module from its file. Pass the value as an argument, or set it "
+                "in an initializer"
             )
+            _differences.note(Difference(key.rpartition(".")[2], text))
+        for difference in state.differences:
+            _differences.note(difference)
         for remark in state.remarks:
             _notices.note_once("other_value", remark)
         _settings.check_variables(state.variables)

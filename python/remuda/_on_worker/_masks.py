@@ -11,7 +11,7 @@ from .. import _task
 
 def masked(report: Any) -> Any:
     """Returns a report without secrets. Bytes in it are pickles."""
-    hidden: list[bytes] = getattr(_task.agent, "hidden", [])
+    hidden = _task.agent.hidden if _task.agent else []
     if not hidden:
         return report
     if isinstance(report, dict):

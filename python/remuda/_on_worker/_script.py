@@ -9,11 +9,13 @@ import os
 import pickle
 import sys
 import types
+from collections.abc import Sequence
 from typing import Any, Callable, NamedTuple
 
 from .. import _draws, _scope, _task
 from .._packing import _accessors, _constant, _settings
-from . import _notices, _parcels
+from . import _differences, _notices, _parcels
+from ._differences import Difference
 from ._imports import imports
 from ._parcels import Pointer, unpack
 
@@ -37,6 +39,9 @@ class Setup(NamedTuple):
     # True if the script seeds a global random generator, and its calls do not.
     is_seeded: bool
     accessors: list[bytes]
+    # The variables that have changed since a `LocalCluster` began, and the codes in `REMUDA_SILENCE`.
+    differences: Sequence[Difference] = ()
+    waived: Sequence[str] = ()
 
 
 def _define(scope: _scope.Scope, parcel: bytes) -> None:
@@ -62,8 +67,7 @@ class _Initialized:
         self.settings = _settings.changes(settings)
         # The folder that it has entered. One below the call's own is relative.
         self.folder = (os.getcwd() + os.sep).removeprefix(folder + os.sep)
-        # Workers before release 0.4.0 lack this.
-        getattr(_task.agent, "keep_children", bool)()
+        _task.keep_children()
         self.names = set(vars(scope.main))
         self._objects = dict(scope.objects)
         self._namespaces = {key: dict(it) for key, it in scope.namespaces.items()}
@@ -128,7 +132,6 @@ class Script:
 
     def _begin_checks(self) -> None:
         self.watch = _draws.Watch(self._setup.is_seeded).take()
-        _settings.check_variables(self._setup.variables)
         _check_paths(self._setup.paths)
 
     def begin_again(self) -> bool:
@@ -146,6 +149,10 @@ class Script:
     def _enter(self) -> None:
         _scope.enter(self._scope)
         _settings.apply(self.settings)
+        _differences.begin(self._setup.waived)
+        for difference in self._setup.differences:
+            _differences.note(difference)
+        _settings.check_variables(self._setup.variables)
         imports.begin(self._modules, unpack, keeps_caches=not self.can_return)
 
     def take_up(self) -> bool:

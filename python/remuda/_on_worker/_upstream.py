@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from .. import _task
 from .._errors import CallFailed
-from .._rebuild import load_result, load_with_paths
+from .._released._results import load_result, load_with_paths
 from . import _parcels
 from ._parcels import ERROR, RESULT
 from ._returned import Inbox

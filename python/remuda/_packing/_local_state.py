@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Callable
 
 from .._earlier._digest import Digester, code_form, encoded
+from .._on_worker._differences import Difference
 from .._on_worker._imports import ModuleState, digest_of, entries
 from .._scope import MAIN, look_up
 from . import _modules, _source
@@ -171,14 +172,17 @@ def survey(name: str, sent: set[str], pack: Callable[[object], bytes]) -> Module
             try:
                 state.values[key] = pack(value)
             except Exception:
-                # The worker warns if its own value differs.
+                # The worker notices if its own value differs.
                 continue
     state.removed.extend(sorted(source.literals.keys() - now.keys()))
     if edited := _edited(name, source):
-        state.remarks.append(
+        text = (
             f"the file of the module {name} was edited after the script imported it. Calls run the "
             f"new {', '.join(edited[:5])}, and the script runs the old: use importlib.reload({name})"
         )
+        # No code names the function that a class calls by itself, such as `__init__`.
+        owners = (key.partition(".")[0] for key in edited)
+        state = state._replace(differences=[Difference(owner, text) for owner in owners])
     # A call's own calls get all its files.
     if sent and (missing := _left_behind(str(module.__file__), source, sent)):
         state.remarks.append(

@@ -17,7 +17,7 @@ import warnings
 from collections.abc import Iterable, Iterator
 from typing import Any, Callable
 
-from .._on_worker import _notices
+from .._on_worker import _differences
 
 _NUMPY_ERRORS = {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"}
 
@@ -224,10 +224,11 @@ def _module(name: str, settings: dict[str, Any]) -> Any:
 
 
 def check_variables(names: Iterable[str]) -> None:
-    """Warns of the script's environment variables that calls read and do not have."""
-    if missing := [name for name in names if name not in os.environ]:
-        _notices.note_once(
-            "other_value",
-            f"the script has the environment variable {', '.join(missing)}, and calls do not. Send "
-            f"it with options(env={missing!r})",
-        )
+    """Notes the script's environment variables that the code names and calls do not have."""
+    for name in names:
+        if name not in os.environ:
+            text = (
+                f"the script has the environment variable {name}, and calls do not. Send it with "
+                f"options(env={[name]!r})"
+            )
+            _differences.note(_differences.Difference(name, text, is_unset=True))

@@ -9,12 +9,14 @@ import os
 import pickle
 import re
 import types
+from collections.abc import Mapping
 
 import cloudpickle
 
 from .. import _task
 from .._connection import local_clusters
-from .._errors import NotPicklable, warn
+from .._errors import NotPicklable, silenced, warn
+from .._on_worker._differences import Difference
 from .._on_worker._script import Setup
 from .._options import Initializer, Options
 from .._stored import LARGE_BYTES, Packer, Ref, Stored, cached
@@ -63,16 +65,20 @@ def pack(packer: Packer, options: Options, role: str, *, rescan: bool) -> tuple[
         packer.refer(stored)
     # The command line may hold a secret, so it travels only if calls read it.
     settings = _settings.of_script(any(it.reads_argv for it in uses))
+    variables = _variables(uses)
+    inherited = local_clusters.get(packer.connection.address)
     setup = Setup(
         definitions.parcel,
         definitions.is_constant,
         initializer,
         code.state,
         packer.wrap(pickle.dumps(settings, 5), 2 * _SMALL_BYTES),
-        _variables(uses, code, options, packer.connection.address),
+        sorted(it for it in variables if it in os.environ)[:32] if inherited is None else [],
         _paths(own),
         _is_seeded(uses, code),
         accessors,
+        [] if inherited is None else _changed(variables, code, options, inherited),
+        silenced(),
     )
     return pickle.dumps(tuple(setup), 5), code
 
@@ -122,27 +128,26 @@ def _initializer(packer: Packer, initializer: Initializer) -> tuple[_Definitions
     return _definitions(packer, needs, role, 2 * _SMALL_BYTES), call
 
 
-def _variables(uses: list[Uses], code: _code.Code, options: Options, address: str) -> list[str]:
-    """Returns the script's environment variables that its functions read.
-
-    Warns of those that have changed since the workers of a `LocalCluster` inherited them.
-    """
+def _variables(uses: list[Uses]) -> set[str]:
+    """Returns the texts in the script's functions that may be names of environment variables."""
     readers = (it for it in uses if "environ" in it.names or "getenv" in it.names)
-    names = {text for it in readers for text in it.texts if text.isidentifier() and text.isascii()}
-    inherited = local_clusters.get(address)
-    if inherited is None:
-        return sorted(it for it in names if it in os.environ)[:32]
-    names.update(*(it.variables for it in code.sources.values()))
-    changed = [it for it in names if os.environ.get(it) != inherited.get(it)]
-    if changed := sorted(
-        it for it in changed if not (it.startswith("REMUDA_") or it in dict(options.env))
-    ):
-        warn(
-            "other_value",
-            f"the environment variable {', '.join(changed)} has changed since the LocalCluster began, "
-            f"and calls do not see that. Send it with options(env={changed!r})",
+    return {text for it in readers for text in it.texts if text.isidentifier() and text.isascii()}
+
+
+def _changed(
+    variables: set[str], code: _code.Code, options: Options, inherited: Mapping[str, str]
+) -> list[Difference]:
+    """Returns the variables that have changed since the workers of a `LocalCluster` inherited them."""
+    names = variables.union(*(it.variables for it in code.sources.values()))
+    return [
+        Difference(
+            name,
+            f"the environment variable {name} has changed since the LocalCluster began, and calls "
+            f"do not see that. Send it with options(env={[name]!r})",
         )
-    return []
+        for name in sorted(names - dict(options.env).keys())
+        if os.environ.get(name) != inherited.get(name) and not name.startswith("REMUDA_")
+    ]
 
 
 def _paths(functions: list[types.FunctionType]) -> list[str]:

@@ -257,7 +257,10 @@ class Dispatcher:
             if tasks and (sent := self._sent.get(job)):
                 runs = joined([(task, task + 1) for task in tasks])
                 is_all = set(tasks).issuperset(sent.calls)
-                sent.has_leftovers |= is_all or not self._connection.jobs.cancel_tasks(job, runs)
+                if is_all:
+                    sent.has_leftovers = True
+                else:
+                    self._connection.jobs.cancel_tasks(job, runs)
                 with self._taking(job, sent, tasks):
                     pass
 

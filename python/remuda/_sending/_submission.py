@@ -171,7 +171,6 @@ class Calls:
             warn(
                 "ignored_option", "grace has no effect on calls: an interpreter is stopped at once"
             )
-        needs = "max_calls" if options.max_calls else "maps over jobs" if self.sources else ""
         software = {name: it.pointer for name, it in self.code.software.items()}
         is_observed = "context" in (resume or reuse or {})
         # What an interpreter has loaded counts for its calls, so such a map shares none with another.
@@ -183,7 +182,6 @@ class Calls:
             "items": None if self.numbers is not None else self.items.inline,
             "sources": self.sources,
             "form": self.form,
-            "needs": needs,
             "code": [it.pointer for it in trees],
             "package_trees": self.code.package_trees,
             "versions": _task.versions(),

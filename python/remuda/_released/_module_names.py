@@ -1,7 +1,7 @@
 """Finds a module of a subpackage under the name that it had up to 0.4.0, which stored jobs have.
 
 The modules of the public classes, and those that results name, stay at the top of the package. Their names
-are in the digests of resumed maps, and earlier releases must read new results too.
+are in the digests of resumed maps and in stored results.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any
 
+_PACKAGE = os.path.dirname(os.path.dirname(__file__))
 _SUBPACKAGES = ("_display", "_earlier", "_on_worker", "_packing", "_sending")
 
 
@@ -24,7 +25,7 @@ class Finder:
         if package != "remuda":
             return None
         for folder in _SUBPACKAGES:
-            if os.path.isfile(os.path.join(os.path.dirname(__file__), folder, module + ".py")):
+            if os.path.isfile(os.path.join(_PACKAGE, folder, module + ".py")):
                 # Deriving from `importlib.abc.Loader` would slow down the start of each interpreter.
                 loader: Any = _Alias(f"remuda.{folder}.{module}")
                 return ModuleSpec(name, loader)

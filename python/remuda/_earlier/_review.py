@@ -1,30 +1,39 @@
-"""Compares the files that a map names, for reuse. Calls may read those past Python.
+"""Finds the stale results of an earlier job with equal code. Reuse and resume share this rule.
 
-A change counts unless the observed reads and writes explain it.
+A result is stale if something that its call has read has changed. Calls may also read the files that
+a map names past Python, so a change of those counts unless the observed reads and writes explain it.
 """
 
 from __future__ import annotations
 
 import functools
+from collections.abc import Container
 
+from ._observed import Group
 from ._staleness import Comparison, Context, first_in_words
 from ._trees import Difference
 
 
-def _is_below(name: str, folders: set[str]) -> bool:
+def _is_below(name: str, folders: Container[str]) -> bool:
     while name and name not in folders:
         name = name.rpartition("/")[0]
     return bool(name)
 
 
-class NamedFiles:
+class Review:
     """`of_function` and `of_items` are the names of the entries of uploads that these have."""
 
     def __init__(
-        self, comparison: Comparison, now: Context, of_function: set[str], of_items: set[str]
+        self,
+        comparison: Comparison,
+        now: Context,
+        of_function: Container[str] = (),
+        of_items: Container[str] = (),
     ) -> None:
+        self._comparison = comparison
         self._before = comparison.context
-        self._now = now
+        # A job without stamps has the named files in its record or its fingerprints.
+        self._now = now if comparison.context.named else comparison.context
         self._observed = observed = comparison.observed
         self._change_at = functools.cache(
             lambda path: first_in_words(set[str]().union(*self._difference(path)))
@@ -56,8 +65,13 @@ class NamedFiles:
             changed, added=now.keys() - before.keys(), removed=before.keys() - now.keys()
         )
 
-    def change_for_all(self, is_opaque: bool) -> str:
-        return self._for_opaque if is_opaque else self._for_all
+    def change_of(self, group: Group) -> str:
+        """Returns the change that makes all results of a group stale, or else keeps their links."""
+        verdict = self._comparison.judge(group)
+        change = verdict.change or (self._for_opaque if verdict.is_opaque else self._for_all)
+        if not change:
+            self._comparison.keep(group)
+        return change
 
     def changes_by_call(self) -> dict[bytes, str]:
         """Returns the changes of the files that items name, by the fingerprints of their calls."""
@@ -68,5 +82,9 @@ class NamedFiles:
                     changes[bytes.fromhex(call)] = change
         return changes
 
-    def has_replaced_files(self) -> bool:
-        return any(self._difference(path).changed for path in self._before.named)
+    def change_for_unfinished(self) -> str:
+        """Returns a change of the files that the unfinished calls would use, or may have read."""
+        replaced = (self._difference(path).changed for path in self._before.named)
+        return first_in_words(
+            self._comparison.code.changed.union(*self._comparison.uploads, *replaced)
+        )

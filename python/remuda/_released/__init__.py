@@ -1,0 +1,1 @@
+"""Reads the digests and pickles that earlier releases have stored."""
