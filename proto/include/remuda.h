@@ -78,14 +78,6 @@ struct checkpoint_entry {
     uint8_t is_foreign;
 };
 
-/* The dispatch limit of a granted range. */
-struct deal_bound {
-    uint64_t job_uuid_upper;
-    uint64_t job_uuid_lower;
-    uint64_t first_task;
-    uint64_t dealt_below;
-};
-
 /* The reason for the state of some tasks of a job. The tasks need not be consecutive. */
 struct explanation {
     uint8_t reason;
@@ -282,14 +274,6 @@ struct ring_node {
     uint8_t state;
     uint64_t silent_ms;
     uint64_t removal_ms;
-};
-
-/* A file that the masters refer to. */
-struct root {
-    uint64_t file_uuid_upper;
-    uint64_t file_uuid_lower;
-    uint64_t length;
-    uint8_t kind;
 };
 
 /* Consecutive tasks whose recorded result is in one segment. */
@@ -893,28 +877,6 @@ struct ring_status {
     uint64_t missed_count;
 };
 
-/* Requests the roots: the files that the masters refer to. Answered by `root_list`. Refused with
- * `lapsed` if the master no longer has the list that the request continues; the sender must then
- * start from the beginning. */
-struct root_query {
-    struct generic_message header;
-    struct envelope envelope;
-    uint64_t sweep_round;
-    uint64_t after;
-    uint64_t index;
-    uint64_t owner_uuid_upper;
-    uint64_t owner_uuid_lower;
-};
-
-/* Files that the masters refer to, all as of one log index. */
-struct root_list {
-    struct generic_message header;
-    struct envelope envelope;
-    uint64_t index;
-    uint64_t root_total;
-    uint64_t root_count;
-};
-
 /* Delivers a round's live set to the masters. Answered by `sweep_marked`. Only the leader
  * accepts it, and only while the task that computes the round's live set is unfinished. */
 struct sweep_mark {
@@ -1051,8 +1013,8 @@ struct lease_renew {
     uint32_t slot_count;
     uint64_t dealt_count;
     uint64_t running_count;
-    uint8_t auxiliary;
-    uint64_t auxiliary_incarnation;
+    uint8_t reserved_1;
+    uint64_t reserved_2;
     uint64_t known_index;
     uint64_t unsure_index;
     uint8_t awaits_worker;
@@ -1067,12 +1029,12 @@ struct lease_reply {
     uint8_t is_primary;
     uint32_t lease_ms;
     uint64_t feed_index;
-    uint8_t is_all_dealt;
-    uint8_t auxiliary;
+    uint8_t reserved_1;
+    uint8_t reserved_2;
     uint64_t auxiliary_uuid_upper;
     uint64_t auxiliary_uuid_lower;
-    uint64_t auxiliary_incarnation;
-    uint64_t auxiliary_address_length;
+    uint64_t reserved_3;
+    uint64_t reserved_4;
     uint64_t group_worker_count;
 };
 
@@ -1122,29 +1084,6 @@ struct runs_unfinished {
     struct envelope envelope;
     uint64_t index;
     uint64_t run_count;
-};
-
-/* Sent only by release 0.1.0: the dispatch limits of a primary, for its auxiliary. */
-struct deal_mark {
-    struct generic_message header;
-    struct envelope envelope;
-    uint64_t group;
-    uint64_t epoch;
-    uint64_t auxiliary_incarnation;
-    uint64_t mark;
-    uint64_t feed_index;
-    uint8_t is_complete;
-    uint64_t bound_count;
-};
-
-/* Sent only by release 0.1.0: acknowledges `deal_mark`. */
-struct deal_mark_reply {
-    struct generic_message header;
-    struct envelope envelope;
-    uint64_t group;
-    uint64_t epoch;
-    uint64_t auxiliary_incarnation;
-    uint64_t mark;
 };
 
 /* Confirms that the status frame is committed. Runs that are not listed are final: they were
@@ -2762,8 +2701,6 @@ enum remuda_message_type {
     REMUDA_RING_CHANGED = 0x29,
     REMUDA_RING_STATUS_QUERY = 0x2a,
     REMUDA_RING_STATUS = 0x2b,
-    REMUDA_ROOT_QUERY = 0x2c,
-    REMUDA_ROOT_LIST = 0x2d,
     REMUDA_SWEEP_MARK = 0x2e,
     REMUDA_SWEEP_MARKED = 0x2f,
     REMUDA_NODE_REGISTER = 0x30,
@@ -2779,8 +2716,6 @@ enum remuda_message_type {
     REMUDA_FEED_BATCH = 0x3b,
     REMUDA_RUNS_LOST = 0x3c,
     REMUDA_RUNS_UNFINISHED = 0x3d,
-    REMUDA_DEAL_MARK = 0x3e,
-    REMUDA_DEAL_MARK_REPLY = 0x3f,
     REMUDA_WORKER_STATUS_REPLY = 0x40,
     REMUDA_WORKER_HEARTBEAT = 0x41,
     REMUDA_WORKER_HEARTBEAT_REPLY = 0x42,
@@ -3226,15 +3161,6 @@ enum remuda_job_change_kind {
     REMUDA_JOB_CHANGE_KIND_FORGET = 3,
 };
 
-enum remuda_auxiliary_state {
-    /* The state is unknown, or the group has no auxiliary. */
-    REMUDA_AUXILIARY_STATE_UNKNOWN = 0,
-    /* The auxiliary is ready to take over. */
-    REMUDA_AUXILIARY_STATE_IN_STEP = 1,
-    /* Only release 0.1.0 sends this: the auxiliary is unresponsive. */
-    REMUDA_AUXILIARY_STATE_ABSENT = 2,
-};
-
 enum remuda_reason {
     /* The tasks have an outcome. */
     REMUDA_REASON_FINISHED = 0,
@@ -3395,7 +3321,6 @@ static_assert(sizeof(struct attempt_log) == 50, "packed");
 static_assert(sizeof(struct awaited_job) == 33, "packed");
 static_assert(sizeof(struct cause_count) == 9, "packed");
 static_assert(sizeof(struct checkpoint_entry) == 65, "packed");
-static_assert(sizeof(struct deal_bound) == 32, "packed");
 static_assert(sizeof(struct explanation) == 45, "packed");
 static_assert(sizeof(struct failed_task) == 8, "packed");
 static_assert(sizeof(struct failure_count) == 17, "packed");
@@ -3418,7 +3343,6 @@ static_assert(sizeof(struct resource_amount) == 12, "packed");
 static_assert(sizeof(struct reused_run) == 33, "packed");
 static_assert(sizeof(struct ring_member) == 64, "packed");
 static_assert(sizeof(struct ring_node) == 41, "packed");
-static_assert(sizeof(struct root) == 25, "packed");
 static_assert(sizeof(struct segment_range) == 32, "packed");
 static_assert(sizeof(struct share_item) == 20, "packed");
 static_assert(sizeof(struct silent_worker) == 24, "packed");
@@ -3471,8 +3395,6 @@ static_assert(sizeof(struct ring_change) == 96, "packed");
 static_assert(sizeof(struct ring_changed) == 73, "packed");
 static_assert(sizeof(struct ring_status_query) == 57, "packed");
 static_assert(sizeof(struct ring_status) == 150, "packed");
-static_assert(sizeof(struct root_query) == 97, "packed");
-static_assert(sizeof(struct root_list) == 81, "packed");
 static_assert(sizeof(struct sweep_mark) == 106, "packed");
 static_assert(sizeof(struct sweep_marked) == 65, "packed");
 static_assert(sizeof(struct node_register) == 154, "packed");
@@ -3488,8 +3410,6 @@ static_assert(sizeof(struct feed_pull) == 105, "packed");
 static_assert(sizeof(struct feed_batch) == 114, "packed");
 static_assert(sizeof(struct runs_lost) == 97, "packed");
 static_assert(sizeof(struct runs_unfinished) == 73, "packed");
-static_assert(sizeof(struct deal_mark) == 106, "packed");
-static_assert(sizeof(struct deal_mark_reply) == 89, "packed");
 static_assert(sizeof(struct worker_status_reply) == 93, "packed");
 static_assert(sizeof(struct worker_heartbeat) == 196, "packed");
 static_assert(sizeof(struct worker_heartbeat_reply) == 93, "packed");
