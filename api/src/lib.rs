@@ -83,7 +83,7 @@ mod submission;
 pub mod view;
 
 #[doc(hidden)]
-pub use client::internal::Code;
+pub use client::Code;
 pub use client::{NoteKind, Notes};
 pub use uuid::Uuid;
 

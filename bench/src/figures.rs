@@ -1,6 +1,6 @@
 //! Starts a cluster of the right shape for each benchmark, and runs the benchmark on it.
 
-use client::internal::Code;
+use client::Code;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 

@@ -178,7 +178,6 @@ fn standing(state: TaskState) -> String {
 
 impl ClientError {
     /// Returns the block that no storage node has, if that is the error.
-    #[doc(hidden)]
     pub fn missing_block(&self) -> Option<proto::ids::BlockId> {
         match self {
             ClientError::Transfer(TransferError::NotFound { block }) => Some(*block),
@@ -200,7 +199,6 @@ impl ClientError {
     }
 
     /// Returns true if a job or a block no longer exists, as opposed to being out of reach.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_of_gone_data(&self) -> bool {
         self.is_of_missing_job() || self.missing_block().is_some()

@@ -50,8 +50,6 @@ mod connection;
 mod coordination;
 mod error;
 mod files;
-#[doc(hidden)]
-pub mod internal;
 mod jobs;
 pub mod logic;
 mod notes;
@@ -68,20 +66,26 @@ pub use crate::admin::under_replicated::{UnderReplicated, UnderReplicatedBlock};
 pub use crate::connection::blocking::{
     Client, DEFAULT_TIMEOUT, MEMORY_LIMIT, Page, PendingResult, Piece, Pieces,
 };
+pub use crate::connection::caller::Caller;
 pub use crate::connection::completion::{Closed, Pending};
 pub use crate::connection::credentials;
 pub use crate::connection::find;
 pub use crate::connection::owner;
-#[doc(hidden)]
+pub use crate::connection::owner::umask;
 pub use crate::connection::private_folder;
 pub use crate::connection::reply::Reply;
 pub use crate::coordination::lock::Lock;
 pub use crate::error::ClientError;
+pub use crate::files::block_source::BlockSource;
+pub use crate::files::file_watch::FileWatch;
+pub use crate::files::known_files::ReadFiles;
 pub use crate::files::local::{FileProgress, Stored, too_few_nodes};
 pub use crate::files::modes::requested_mode;
 pub use crate::files::named_files::program_in_place;
 pub use crate::files::names::Named;
+pub use crate::files::partial::Partial;
 pub use crate::files::partial::{abandon_downloads, remove_leftovers};
+pub use crate::files::protection::LiveStamp;
 pub use crate::files::referred::ReferencedBlocks;
 pub use crate::files::source::local_id;
 pub use crate::files::splice::StoredFile;
@@ -96,10 +100,12 @@ pub use crate::jobs::live::{
 };
 pub use crate::jobs::retry::{Retried, RetryDraft};
 pub use crate::jobs::watch::{Interest, JobRetention, JobUpdate, Watch};
-#[doc(hidden)]
+pub use crate::jobs::whole::attempts::StoredAttempt;
 pub use crate::jobs::whole::old_workers::Doubt;
+pub use crate::logic::check::space::{SpaceTallies, SpaceTally};
 pub use crate::logic::lock::{LockMode, LockStatus};
 pub use crate::logic::whole::{Lineage, Part, Portion};
+pub use crate::notes::{CATALOGUE, CatalogueEntry, Code, RunReason, write_notice};
 pub use crate::notes::{NoteKind, Notes};
 pub use crate::results::accounting::Accounting;
 pub use crate::results::arrivals::{Arrival, Results};
@@ -108,8 +114,15 @@ pub use crate::results::outputs::{
     CutStreams, Outputs, ResultReader, ResultTree, Selection, content_id, output_length,
 };
 pub use crate::results::sections::{JobSection, Sections};
+pub use crate::results::step_results::{OutputMatch, StepResult};
 pub use crate::reuse::checkpoint_version;
+pub use crate::reuse::is_fresh_run;
+pub use crate::reuse::{Defect, ResultCheck, ReusePlan, ReuseUnit, Series, SeriesEntry};
 pub use crate::reuse::{EarlierCalls, EarlierJobs, ReuseBy, ReusedCalls};
+pub use crate::reuse::{
+    EarlierState, EarlierTask, EarlierTasks, NewTask, PreparedStep, StepDecision, StepJob,
+    StepTask, StepTerms,
+};
 pub use crate::upload::{
     CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extent, Extras, InputFrom, JobTasks,
     LinesFrom, Repair, Survey, TaskList, Tasks, Work, check_program, check_script, new_job_id,

@@ -49,7 +49,6 @@ impl Notes {
     }
 }
 
-#[doc(hidden)]
 impl Notes {
     /// Adds notes of one code.
     pub fn push(&mut self, code: Code, texts: impl IntoIterator<Item = String>) {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use client::internal::Code;
+use client::Code;
 use consensus::DiskError;
 use master::MasterError;
 use master::logic::replicated::people::access::LocalKeys;

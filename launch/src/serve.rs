@@ -8,8 +8,8 @@ mod moving;
 
 use std::path::Path;
 
+use client::Code;
 use client::credentials::resolve;
-use client::internal::Code;
 use node::config::{ConfigError, Loaded, NodeConfig, Origin, Override};
 use node::descriptors::path_of;
 use node::logic::network::Dismissal;

@@ -1,6 +1,6 @@
 //! Turns the errors and notes of the library into exceptions and warnings.
 
-use client::internal::Code;
+use client::Code;
 use pyo3::exceptions::PyOSError;
 use pyo3::prelude::*;
 use remuda::{Detail, Error, ErrorKind, FrontEnd, NoteKind, Notes};

@@ -8,10 +8,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use client::internal::LiveStamp;
 use client::logic::answers::Answer;
 use client::logic::jobs::{Compare, Request, Write};
-use client::{Client, ClientError, FileWriter, FolderOptions, Resolved, TreeEdit};
+use client::{Client, ClientError, FileWriter, FolderOptions, LiveStamp, Resolved, TreeEdit};
 use proto::ids::LogIndex;
 use proto::name::{self, Pointer};
 use proto::tree::Node;
@@ -109,7 +108,7 @@ impl Files {
             for group in files.chunks(IN_FLIGHT) {
                 let mut all = Vec::new();
                 for (name, path) in group {
-                    let watch = must_be_complete.then(|| client::internal::FileWatch::begin(path));
+                    let watch = must_be_complete.then(|| client::FileWatch::begin(path));
                     let (file, length, begun) = client.begin_put_file(path)?;
                     let is_executable =
                         path.metadata().is_ok_and(|it| it.permissions().mode() & 0o100 != 0);

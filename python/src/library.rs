@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::internal::Code;
+use client::Code;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use remuda::blocking::{Cluster, Job};

@@ -5,8 +5,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use client::find::ClusterLookup;
-use client::internal::Code;
-use client::{Client, ClientError};
+use client::{Client, ClientError, Code};
 use proto::time::Duration;
 use pyo3::exceptions::{PyRuntimeError, PyValueError};
 use pyo3::prelude::*;

@@ -1,7 +1,6 @@
 //! Gives Python's `resume` and `reuse` the client's search, check and comparison.
 
-use client::internal::{Defect, Series};
-use client::{EarlierCalls, ReuseBy, ReusedCalls};
+use client::{Defect, EarlierCalls, ReuseBy, ReusedCalls, Series};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 

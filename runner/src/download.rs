@@ -15,8 +15,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Component, Path, PathBuf};
 
-use client::internal::{Partial, umask};
-use client::{Client, ClientError};
+use client::{Client, ClientError, Partial, umask};
 use node::files::set_time;
 use node::pattern::Pattern;
 use proto::description::MIRROR_ROOT;

@@ -13,8 +13,7 @@ mod results;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use client::Results;
-use client::internal::Code;
+use client::{Code, Results};
 use node::clock::Clock;
 use node::stop::Stop;
 use proto::ids::{FileId, JobId};

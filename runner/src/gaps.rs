@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use client::internal::Code;
+use client::Code;
 use node::text::{first_few, quoted};
 use proto::mirror::MirrorReport;
 use terminal::output;

@@ -8,8 +8,7 @@ use std::io::IsTerminal;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use client::internal::Code;
-use client::{JobTasks, LinesFrom};
+use client::{Code, JobTasks, LinesFrom};
 use regex::bytes::{Regex, RegexBuilder};
 use remuda::Command;
 use terminal::failure::Failure;

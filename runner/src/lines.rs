@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
-use client::internal::Code;
+use client::Code;
 use node::text;
 use terminal::failure::{Context, Failure};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use client::Code;
 use client::find::ClusterLookup;
-use client::internal::Code;
 use launch::private::OwnWorker;
 use node::text::quoted;
 use proto::ids::JobId;

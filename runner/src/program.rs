@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use client::internal::Code;
+use client::Code;
 use terminal::failure::Failure;
 use terminal::output;
 

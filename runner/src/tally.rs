@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use client::internal::Code;
+use client::Code;
 use terminal::failure::Failure;
 use terminal::output;
 

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::internal::Code;
+use client::Code;
 use node::shell::FileWords;
 use parking_lot::Mutex;
 use proto::limits::ARGUMENT_BYTES;

@@ -6,8 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use client::Client;
-use client::internal::Code;
+use client::{Client, Code};
 use node::display::format_bytes;
 use node::text::first_few;
 use parking_lot::Mutex;

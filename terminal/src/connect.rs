@@ -3,8 +3,7 @@
 use std::sync::OnceLock;
 
 use client::find::{ClusterAddresses, ClusterLookup};
-use client::internal::Code;
-use client::{Client, ClientError};
+use client::{Client, ClientError, Code};
 use remuda::admin::keys::TIMEOUT;
 use remuda::blocking::Cluster;
 use remuda::blocking::Job;

@@ -2,7 +2,7 @@
 
 use std::thread::JoinHandle;
 
-use client::internal::Code;
+use client::Code;
 use proto::ids::JobId;
 use proto::time::{Duration, Instant};
 use remuda::blocking::Cluster;

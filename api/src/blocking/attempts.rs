@@ -1,7 +1,6 @@
 //! Finds the attempt that an address of outputs means.
 
-use client::internal::StoredAttempt;
-use client::{ClientError, OutputAt};
+use client::{ClientError, OutputAt, StoredAttempt};
 
 use super::job::Job;
 use crate::error::{Error, ErrorKind, Result};

@@ -3,9 +3,8 @@
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use client::internal::Code;
 use client::logic::transfer::{PutReport, TransferError};
-use client::{Client, ClientError, FolderOptions, Links, Notes, Resolved};
+use client::{Client, ClientError, Code, FolderOptions, Links, Notes, Resolved};
 use node::display::format_bytes;
 use proto::name::Pointer;
 use uuid::Uuid;

@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
-use client::internal::Code;
 use client::logic::answers::JobSummary;
-use client::{CutStreams, Notes, OutputAt, Resolved, output_path};
+use client::{Code, CutStreams, Notes, OutputAt, Resolved, output_path};
 use proto::ids::JobId;
 use proto::name::Pointer;
 use proto::segment::{Output, OutputContent};

@@ -1,7 +1,6 @@
 //! Submits retries.
 
-use client::internal::Code;
-use client::{Client, Lock, LockMode, LockStatus, Notes, RetryDraft};
+use client::{Client, Code, Lock, LockMode, LockStatus, Notes, RetryDraft};
 use proto::description::{DEFAULT_CPU_MILLI, Start, THREADS_VARIABLE, WORKDIR_INPUT};
 use proto::ids::{FileId, JobId};
 use proto::time::Duration;

@@ -7,8 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::{Component, Path};
 
-use client::Workers;
-use client::internal::Partial;
+use client::{Partial, Workers};
 use proto::ids::{JobId, TaskIndex};
 use proto::messages::running::RunningFile;
 

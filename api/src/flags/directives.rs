@@ -3,8 +3,7 @@
 use std::borrow::Cow;
 use std::ffi::OsString;
 
-use client::Notes;
-use client::internal::Code;
+use client::{Code, Notes};
 use node::text;
 
 use super::reading::start_of;

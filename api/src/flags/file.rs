@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use clap::Args;
-use client::internal::Code;
+use client::Code;
 use node::text;
 use serde::Deserialize;
 use toml::de::{DeTable, DeValue};

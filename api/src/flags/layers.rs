@@ -6,7 +6,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use client::internal::Code;
+use client::Code;
 use proto::description::Noop;
 use proto::time::Duration;
 

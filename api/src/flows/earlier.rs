@@ -4,7 +4,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use client::internal::{EarlierState, EarlierTask, EarlierTasks, StepTerms};
+use client::{EarlierState, EarlierTask, EarlierTasks, StepTerms};
 use node::logic::range_set::RangeSet;
 use proto::flow::{Outcome, TaskAddress};
 use proto::ids::{FileId, JobId};

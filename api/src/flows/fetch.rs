@@ -7,8 +7,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use client::internal::{Code, StepResult};
-use client::{Client, Notes, content_id, local_id};
+use client::{Client, Code, Notes, StepResult, content_id, local_id};
 use node::logic::range_set::RangeSet;
 use node::placeholders::{Values, fill, fill_pattern, names};
 use node::text::first_few;

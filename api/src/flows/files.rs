@@ -6,8 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use client::internal::Code;
-use client::{Client, RowFile};
+use client::{Client, Code, RowFile};
 use node::text::first_few;
 use proto::flow::{StoredFile, index_paths};
 use proto::name::Pointer;

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path};
 use std::sync::Arc;
 
-use client::Notes;
-use client::internal::Code;
+use client::{Code, Notes};
 use node::placeholders::{Slot, fill, names, slots};
 use proto::flow::{INPUTS_FOLDER, InputKind, InputRule, SearchPath};
 

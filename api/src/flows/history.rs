@@ -4,9 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::internal::StepResult;
 use client::logic::jobs::Change;
-use client::{Client, Lineage};
+use client::{Client, Lineage, StepResult};
 use node::logic::ranges::{gaps, joined};
 use node::placeholders::Values;
 use proto::flow::{self, TaskAddress};

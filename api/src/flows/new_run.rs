@@ -3,9 +3,8 @@
 use std::collections::btree_map::Entry::Vacant;
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::internal::{PreparedStep, StepDecision, StepJob, StepTask};
 use client::logic::jobs::Submission;
-use client::{Client, ClientError, TaskList};
+use client::{Client, ClientError, PreparedStep, StepDecision, StepJob, StepTask, TaskList};
 use node::placeholders::names;
 use proto::flow::{self, Content, StepPlan, TaskAddress, TaskPlan};
 use proto::ids::FileId;

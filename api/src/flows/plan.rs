@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::internal::{EarlierTasks, NewTask, StepDecision, StepTask, StepTerms};
+use client::{EarlierTasks, NewTask, StepDecision, StepTask, StepTerms};
 use node::placeholders::Values;
 use proto::digest::Digest;
 use proto::flow::{self, Content, InputKind, Part, StepRules};

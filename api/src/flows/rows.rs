@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use client::Notes;
-use client::internal::Code;
+use client::{Code, Notes};
 use node::placeholders::{self, Values};
 
 use super::spec::tidy;

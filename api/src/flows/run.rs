@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use client::Notes;
-use client::internal::Code;
+use client::{Code, Notes};
 
 use super::history::{History, Run};
 use super::project::Project;

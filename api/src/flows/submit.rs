@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::internal::{Code, PreparedStep, StepDecision, StepTask};
 use client::logic::jobs::Submission;
-use client::{Client, Notes};
+use client::{Client, Code, Notes, PreparedStep, StepDecision, StepTask};
 use proto::description::ALL_CPUS;
 use serde::Serialize;
 

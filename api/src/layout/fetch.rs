@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use client::internal::Code;
-use client::{Client, Lineage, Notes, content_id, local_id, output_length};
+use client::{Client, Code, Lineage, Notes, content_id, local_id, output_length};
 use node::logic::numbering::Numbering;
 use node::text::first_few;
 use proto::description::{RESULT_OUTPUT, Runtime, name_for_get};

@@ -10,7 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use client::internal::Code;
+use client::Code;
 use proto::description::{CONDA_STARTER, VARIABLES_FILE};
 use proto::name::Pointer;
 use serde::Deserialize;

@@ -3,8 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::internal::Code;
-use client::{Client, CutStreams, Resolved, StoredFile};
+use client::{Client, Code, CutStreams, Resolved, StoredFile};
 use proto::ids::JobId;
 use proto::limits::BLOCK_BYTES;
 use proto::name::Pointer;

@@ -12,8 +12,7 @@ mod stack;
 
 use std::path::Path;
 
-use client::internal::Code;
-use client::{FolderOptions, Links};
+use client::{Code, FolderOptions, Links};
 use proto::description::VARIABLES_FILE;
 use proto::name::Pointer;
 

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::StoredFile;
-use client::internal::Code;
+use client::{Code, StoredFile};
 use proto::limits::FILE_BYTES;
 use proto::name::Pointer;
 use proto::tree::Node;

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::internal::{Code, Series};
-use client::{Client, NoteKind, Notes, StoredFile};
+use client::{Client, Code, NoteKind, Notes, Series, StoredFile};
 use proto::digest::Digest;
 use proto::ids::JobId;
 use proto::segment::OutputContent;

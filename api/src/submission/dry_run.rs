@@ -1,7 +1,6 @@
 //! Describes the jobs that commands would make, with the plan of their reuse. It changes nothing.
 
-use client::internal::{Code, ReusePlan};
-use client::{InputFrom, Notes};
+use client::{Code, InputFrom, Notes, ReusePlan};
 
 use super::plan::CheckedCommand;
 use super::resolve::Connect;

@@ -5,8 +5,7 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use client::internal::Code;
-use client::{CheckedDraft, Notes, Tasks};
+use client::{CheckedDraft, Code, Notes, Tasks};
 use node::display::format_bytes;
 use proto::description::{PATH_BYTES, WORKDIR_INPUT, input_placeholder};
 

@@ -6,10 +6,9 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use client::internal::Code;
 use client::{
-    CheckedDraft, Client, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, Notes,
-    ReuseBy, Work,
+    CheckedDraft, Client, Code, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom,
+    Notes, ReuseBy, Work,
 };
 use node::text::{is_url, tidy_path};
 use proto::description::{

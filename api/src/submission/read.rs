@@ -3,8 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use client::LinesFrom;
-use client::internal::Code;
+use client::{Code, LinesFrom};
 use proto::description::STDIN_INPUT;
 
 use crate::command::{Braces, Command, Input, Program, Start, Tasks};

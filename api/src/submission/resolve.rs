@@ -2,8 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use client::internal::Code;
-use client::{CheckedDraft, JobTasks, Notes};
+use client::{CheckedDraft, Code, JobTasks, Notes};
 use proto::description::STDIN_INPUT;
 use proto::ids::JobId;
 use uuid::Uuid;

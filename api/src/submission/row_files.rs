@@ -5,8 +5,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use client::internal::Code;
-use client::{CheckedDraft, Client, Extent, Resolved, RowFile};
+use client::{CheckedDraft, Client, Code, Extent, Resolved, RowFile};
 use node::text::is_url;
 use proto::description::{PATH_BYTES, STDIN_INPUT};
 use proto::ids::FileId;

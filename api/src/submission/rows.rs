@@ -5,8 +5,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::internal::Code;
-use client::{JobTasks, RetryDraft, TaskList};
+use client::{Code, JobTasks, RetryDraft, TaskList};
 use proto::description::input_placeholder;
 
 use crate::command::{Command, Tasks};

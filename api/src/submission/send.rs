@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use client::internal::{Code, ReusePlan};
 use client::logic::answers::JobSummary;
-use client::{CheckedDraft, ClientError, EarlierJobs, Notes};
+use client::{CheckedDraft, ClientError, Code, EarlierJobs, Notes, ReusePlan};
 use node::display::{format_bytes, span};
 use proto::description::{DEFAULT_CPU_MILLI, Options};
 use proto::ids::JobId;
@@ -22,7 +21,7 @@ use crate::view::JobStatus;
 /// The commands of a flow that have their jobs.
 #[derive(Debug, Default)]
 pub(super) struct SentSteps {
-    pub(super) read_files: client::internal::ReadFiles,
+    pub(super) read_files: client::ReadFiles,
     pub(super) jobs: Vec<JobId>,
     pub(super) results: EarlierJobs,
 }

@@ -1,8 +1,7 @@
 //! The fourth step of a submission: imports a command's URLs and software, and uploads its files.
 
-use client::internal::{Code, ReuseUnit};
 use client::logic::jobs::Submission;
-use client::{Client, Notes};
+use client::{Client, Code, Notes, ReuseUnit};
 use proto::ids::{FileId, JobId};
 
 use super::inputs::PendingSource;

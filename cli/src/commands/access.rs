@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use client::internal::Code;
+use client::Code;
 use node::display::span;
 use node::text::first_few;
 use proto::messages::owner::OwnerSet;

@@ -5,7 +5,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use client::internal::Code;
+use client::Code;
 use node::display::{format_bytes, format_time, utc};
 use proto::time::Duration;
 use remuda::view::{TaskUsage, UsageSummary, csv_text};

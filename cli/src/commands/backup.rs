@@ -1,6 +1,6 @@
 //! `remuda cluster backup`, `restore`, `refill` and `resume-deletion`.
 
-use client::internal::Code;
+use client::Code;
 use master::{RestoreKind, Restored};
 use node::display::{date, format_bytes};
 use node::stop::Stop;

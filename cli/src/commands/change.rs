@@ -1,6 +1,6 @@
 //! The commands that change a submitted job: `hold`, `release`, `priority` and `update`.
 
-use client::internal::Code;
+use client::Code;
 use proto::messages::owner::JobRank;
 use remuda::blocking::Job;
 use remuda::flags::{Numbers, OutputArgs};

@@ -1,6 +1,6 @@
 //! `remuda check`: lists the names and jobs whose data is missing or has too few replicas.
 
-use client::internal::Code;
+use client::Code;
 use node::display::format_bytes;
 use remuda::view::{CheckOptions, DataCheck, DataState};
 use terminal::connect::cluster;

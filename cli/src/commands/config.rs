@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use client::internal::Code;
+use client::Code;
 use launch::identity::identity_of;
 use node::config::{self, ConfigError, NodeConfig, Override};
 use serde::de::DeserializeOwned;

@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind, IsTerminal};
 
-use client::internal::Code;
+use client::Code;
 use gateway::config::USUAL_PORT;
 use gateway::{Dashboard, Links, PublicUrl};
 use remuda::Uuid;

@@ -7,7 +7,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::ExitStatus;
 
-use client::internal::Code;
+use client::Code;
 use node::text::quoted;
 use proto::description::Runtime;
 use remuda::blocking::Debugged;

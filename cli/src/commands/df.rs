@@ -1,6 +1,6 @@
 //! `remuda df`: shows the used and free space of the storage nodes, and the use of owners.
 
-use client::internal::Code;
+use client::Code;
 use node::display::format_bytes;
 use remuda::flags::OutputArgs;
 use remuda::view::{Owner, RingState, Storage};

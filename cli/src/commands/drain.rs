@@ -1,8 +1,7 @@
 //! `remuda nodes drain` and `remuda nodes resume`.
 
-use client::internal::Code;
 use client::logic::answers::NodeSummary;
-use client::{Client, Roster};
+use client::{Client, Code, Roster};
 use node::stop::Stop;
 use proto::limits::NAME_BYTES;
 use remuda::admin::drain::{self, Until};

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use client::internal::Code;
+use client::Code;
 use node::display::utc;
 use node::stop::Stop;
 use remuda::ErrorKind;

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::path::Path;
 
-use client::internal::Code;
+use client::Code;
 use remuda::blocking::Job;
 use remuda::remote::S3Location;
 use remuda::view::TableFormat;

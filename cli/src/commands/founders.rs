@@ -1,6 +1,6 @@
 //! `remuda cluster keys`: draws the keys of a cluster that the Helm chart founds.
 
-use client::internal::Code;
+use client::Code;
 use master::founding::Founders;
 use node::keys::{Credentials, KeyFile, KeyPair};
 use proto::status::Role;

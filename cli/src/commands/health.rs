@@ -1,6 +1,6 @@
 //! `remuda health`: prints one line per tier, and names the nodes that have trouble.
 
-use client::internal::Code;
+use client::Code;
 use remuda::flags::OutputArgs;
 use remuda::view::{Health, HealthState};
 use terminal::connect::cluster;

@@ -4,7 +4,7 @@ use std::io::{BufRead, IsTerminal, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use client::internal::Code;
+use client::Code;
 use launch::hosts::tasks_can_read_a_master;
 use node::display::span;
 use node::keys::Credentials;

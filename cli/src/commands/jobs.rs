@@ -1,6 +1,6 @@
 //! The basic job commands: `wait`, `status`, `jobs` and `cancel`.
 
-use client::internal::Code;
+use client::Code;
 use node::clock::time_of_day;
 use node::display::{date, span};
 use proto::time::Duration;

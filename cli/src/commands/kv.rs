@@ -1,6 +1,6 @@
 //! `remuda kv`: reads and changes the values that the masters keep for users.
 
-use client::internal::Code;
+use client::Code;
 use remuda::Transaction;
 use terminal::connect::cluster;
 use terminal::failure::Failure;

@@ -4,8 +4,7 @@ use std::io::IsTerminal;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus};
 
-use client::internal::Code;
-use client::{Lock, LockMode, LockStatus};
+use client::{Code, Lock, LockMode, LockStatus};
 use node::clock::Clock;
 use node::stop::Stop;
 use proto::time::Duration;

@@ -8,12 +8,10 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::ops::Range;
 
-use client::internal::Code;
-use client::internal::StoredAttempt;
 use client::logic::answers::OutcomeRun;
 use client::logic::jobs::JobSelector;
 use client::logic::live::OutputEvent;
-use client::{Attempt, Client, FollowEvent, Interest, Lineage, TaskEnded};
+use client::{Attempt, Client, Code, FollowEvent, Interest, Lineage, StoredAttempt, TaskEnded};
 use proto::ids::{JobId, TaskIndex};
 use proto::segment::TaskOutputs;
 use proto::status::{Cause, JobState, OutputKind, Reason, TaskState};

@@ -1,6 +1,6 @@
 //! `remuda cluster masters` and `remuda cluster remove`: list and remove members of the Raft group.
 
-use client::internal::Code;
+use client::Code;
 use remuda::admin::masters::{self, members, summaries};
 use remuda::flags::ClusterArgs;
 use terminal::connect::{OrFail, connect};

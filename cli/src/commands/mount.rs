@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ::mount::{CacheError, MountConfig, MountError, MountingError, THREADS, Watchdog};
-use client::Client;
-use client::internal::Code;
+use client::{Client, Code};
 use node::stop::Stop;
 use terminal::connect::{OrFail, connect};
 use terminal::failure::{Context, Failure};

@@ -1,6 +1,6 @@
 //! `remuda ls` and `remuda rm`: list names, stored folders and outputs, and remove names.
 
-use client::internal::Code;
+use client::Code;
 use remuda::Source;
 use remuda::blocking::Job;
 use remuda::view::{Entry, Name, NameKind};

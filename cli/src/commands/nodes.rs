@@ -1,7 +1,7 @@
 //! `remuda nodes`: lists the roster with each node's responsiveness, and forgets nodes that are
 //! permanently gone.
 
-use client::internal::Code;
+use client::Code;
 use proto::status::Role;
 use remuda::admin::nodes::{described, gone, named};
 use remuda::flags::OutputArgs;

@@ -1,6 +1,6 @@
 //! `remuda register`: reads, writes and watches the registers that tasks and clients share.
 
-use client::internal::Code;
+use client::Code;
 use proto::limits::REGISTER_VALUE_BYTES;
 use proto::status::Role;
 use remuda::admin::nodes::named;

@@ -1,6 +1,6 @@
 //! `remuda ring status` and `remuda ring lacking`.
 
-use client::internal::Code;
+use client::Code;
 use node::display::{format_bytes, span};
 use proto::time::Duration;
 use remuda::Uuid;

@@ -1,10 +1,9 @@
 //! `remuda ring add`, `drain`, `remove`, `rebalance`, `scrub` and `sweep`: request a ring operation
 //! and optionally wait for it.
 
-use client::Client;
-use client::internal::Code;
 use client::logic::jobs::RingOrder;
 use client::logic::rings::RingReport;
+use client::{Client, Code};
 use node::display::format_bytes;
 use node::stop::Stop;
 use proto::ids::RingVersion;

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal, Read};
 
-use client::internal::Code;
+use client::Code;
 use crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use crossterm::terminal::disable_raw_mode;
 use node::display::span;

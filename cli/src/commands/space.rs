@@ -1,6 +1,6 @@
 //! `remuda df --usage` and `remuda undo`.
 
-use client::internal::Code;
+use client::Code;
 use node::display::{format_bytes, span};
 use proto::time::Duration;
 use remuda::flags::OutputArgs;

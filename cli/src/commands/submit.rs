@@ -2,8 +2,8 @@
 
 use std::cell::OnceCell;
 
+use client::Code;
 use client::find::ClusterLookup;
-use client::internal::Code;
 use node::text::quoted;
 use remuda::blocking::Job;
 use remuda::flags::Submit;

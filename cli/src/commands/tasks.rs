@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use client::internal::Code;
+use client::Code;
 use node::clock::time_of_day;
 use node::display::{format_bytes, span};
 use node::text::first_few;

@@ -2,10 +2,9 @@
 
 use std::sync::mpsc::RecvTimeoutError;
 
-use client::internal::Code;
 use client::logic::answers::JobSummary;
 use client::logic::jobs::JobSelector;
-use client::{Client, Interest, JobUpdate, Lineage};
+use client::{Client, Code, Interest, JobUpdate, Lineage};
 use node::clock::Clock;
 use node::stop::Stop;
 use remuda::view::FailureMessage;

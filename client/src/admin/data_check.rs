@@ -85,7 +85,6 @@ impl Client {
     }
 
     /// Measures the space that each of these keepers uses.
-    #[doc(hidden)]
     pub fn measure_space(&self, keepers: &Keepers) -> Result<SpaceTallies, ClientError> {
         let census = Census::begin(self, &keepers.storage)?;
         let watcher: BlockWatcher<'_, ClientError> = &mut |_| Ok(());

@@ -172,7 +172,6 @@ impl Client {
     }
 
     /// Sends a `compact_order` to storage nodes. Returns the state of each that answers.
-    #[doc(hidden)]
     pub fn order_compaction(
         &self,
         nodes: &[NodeSummary],

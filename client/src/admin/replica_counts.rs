@@ -34,7 +34,6 @@ type Places = Vec<(NodeId, u8)>;
 
 impl Client {
     /// Internal. Returns the number of replicas that each block has. It stamps none.
-    #[doc(hidden)]
     pub fn count_replicas(&self, blocks: &[BlockId]) -> Result<Vec<u8>, ClientError> {
         let mut census = Census::begin(self, &Vec::from_iter(self.ring()?.addresses))?;
         let counted =

@@ -25,7 +25,6 @@ impl Client {
     /// removed node may bring back. Only then is it worth reading again.
     ///
     /// A transfer cannot decide this: to many readers, a block that was collected is no fault.
-    #[doc(hidden)]
     #[must_use]
     pub fn awaits_missing_block(&self, error: &ClientError) -> bool {
         if let ClientError::At { source, .. } = error {

@@ -108,7 +108,6 @@ impl Client {
     }
 
     /// Returns a client for one submission, which reads an unchanged file once for all its jobs.
-    #[doc(hidden)]
     #[must_use]
     pub fn reading_once(&self, files: &ReadFiles) -> Client {
         let mut client = self.with_replicas(0);
@@ -117,7 +116,6 @@ impl Client {
     }
 
     /// Makes all reads of files go to `source`, and none to storage nodes.
-    #[doc(hidden)]
     pub fn read_blocks_from(&mut self, source: Arc<dyn BlockSource>) {
         self.other_blocks = Some(OtherBlocks(source));
     }
@@ -220,7 +218,6 @@ impl Client {
     /// Internal. Returns a client for one upload: garbage collection spares all that it stores or
     /// [keeps](Client::keep), until it and the clients made from it are dropped. Its submissions and
     /// names must refer to no other new data, because it raises their stamps.
-    #[doc(hidden)]
     #[must_use]
     pub fn protecting(&self) -> Client {
         let protection = self.protection.clone().unwrap_or_else(Protection::new);
@@ -228,14 +225,12 @@ impl Client {
     }
 
     /// Internal. Returns today's stamp of the data that this client has stored with `stamp`.
-    #[doc(hidden)]
     #[must_use]
     pub fn renewed(&self, stamp: u64) -> u64 {
         self.live_stamp(stamp).round()
     }
 
     /// Returns true if garbage collection may have deleted blocks that this client has stored with that stamp.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_lapsed(&self, stamp: u64) -> bool {
         match self.renewed(stamp) {
@@ -248,7 +243,6 @@ impl Client {
     }
 
     /// Internal. Lets the protection of this client's data outlast it.
-    #[doc(hidden)]
     #[must_use]
     pub fn live_stamp(&self, stamp: u64) -> LiveStamp {
         LiveStamp { first: stamp, protection: self.protection.clone() }
@@ -426,7 +420,6 @@ impl Client {
 
     /// Internal. Adds addresses of masters, with commas between them, and trusts their keys. A client that
     /// has made no request yet knows only those that it was given.
-    #[doc(hidden)]
     pub fn learn_masters(&self, addresses: &str) {
         // A client that has stopped needs none.
         _ = self.service.tell(Command::LearnMasters(addresses.to_owned()));

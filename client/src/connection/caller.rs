@@ -9,7 +9,6 @@ use crate::error::ClientError;
 /// The person for whom a client acts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct Caller {
     /// The owner of the jobs that the client submits.
     pub name: String,
@@ -19,7 +18,6 @@ pub struct Caller {
 
 impl Client {
     /// Returns the owner of the client's key. An open cluster believes the `claimed` name.
-    #[doc(hidden)]
     pub fn caller(&self, claimed: &str) -> Result<Caller, ClientError> {
         let Some(own) = self.credentials() else {
             return Ok(Caller { name: claimed.to_owned(), is_admin: false });

@@ -148,7 +148,6 @@ impl ClusterLookup {
 
     /// Returns a note for the user if `found` was chosen only because no other local cluster runs.
     #[must_use]
-    #[doc(hidden)]
     pub fn note(&self, found: &ClusterAddresses) -> Option<String> {
         let folder = found.folder.as_ref()?;
         let is_named = self.flag.iter().chain(&self.variable).any(|text| !text.is_empty());

@@ -8,7 +8,6 @@ pub mod credentials;
 pub(crate) mod direct;
 pub mod find;
 pub mod owner;
-#[doc(hidden)]
 pub mod private_folder;
 pub(crate) mod reply;
 pub(crate) mod service;

@@ -8,7 +8,6 @@ use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;
 
 /// Selects the private cluster of the newest run, unless another cluster has this name.
-#[doc(hidden)]
 pub const NAME: &str = "local";
 
 /// The variable that replaces the folder of all runs. A run sets it for its tasks.
@@ -22,7 +21,6 @@ pub const CLUSTER: &str = "cluster";
 
 /// Returns the folder of all runs of this user.
 #[must_use]
-#[doc(hidden)]
 pub fn of_runs() -> PathBuf {
     let path = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     // The task of a cluster may have no home, and what it leaves there would stay.
@@ -39,7 +37,6 @@ const PASSED: &str = "remuda: this stream went straight to `remuda run`, as ";
 /// Returns the folder in which the worker of a run leaves large streams for it. Storage would keep them
 /// until the run ends.
 #[must_use]
-#[doc(hidden)]
 pub fn of_streams(run_name: &str) -> PathBuf {
     of_cluster(run_name).join("streams")
 }
@@ -52,7 +49,6 @@ pub fn printing_lock(run_name: &str) -> PathBuf {
 
 /// Returns what is stored for a stream that lies there under this name.
 #[must_use]
-#[doc(hidden)]
 pub fn stream_in_place_of(run_name: &str, name: &str, kind: OutputKind) -> Output {
     let content = OutputContent::Packed(format!("{PASSED}{run_name}/{name}\n").into_bytes());
     // No task can print such a stream, because one that is really cut is too long to be packed.
@@ -61,7 +57,6 @@ pub fn stream_in_place_of(run_name: &str, name: &str, kind: OutputKind) -> Outpu
 
 /// Returns the file for which a stream stands, if it does.
 #[must_use]
-#[doc(hidden)]
 pub fn file_of_stream(stream: &Output) -> Option<PathBuf> {
     let OutputContent::Packed(text) = &stream.content else { return None };
     let (run_name, name) =

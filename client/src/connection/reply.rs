@@ -61,7 +61,6 @@ impl Client {
 
     /// Makes later answers at least as new as the leader's state is now. Otherwise they may come from a
     /// master that lags.
-    #[doc(hidden)]
     pub fn catch_up(&self) -> Result<(), ClientError> {
         let (reply, pending) = completion();
         let exchange = Exchange::new(encode(&AwaitedQuery::default(), &[&[]]), None)?;

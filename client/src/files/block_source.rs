@@ -14,7 +14,6 @@ use crate::connection::service::StreamItem;
 use crate::error::ClientError;
 use crate::logic::transfer::{GetId, TransferError};
 
-#[doc(hidden)]
 pub trait BlockSource: Send + Sync + RefUnwindSafe {
     /// Returns the verified bytes of a block, or `None` if they cannot be had.
     fn read(&self, block: BlockId) -> Option<Vec<u8>>;

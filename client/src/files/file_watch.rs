@@ -11,7 +11,6 @@ use crate::files::source::local_id;
 
 /// The state of a local file before an upload reads it.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct FileWatch {
     path: PathBuf,
     /// `None` if the file cannot be found. The upload reports that.
@@ -20,13 +19,11 @@ pub struct FileWatch {
 
 impl FileWatch {
     #[must_use]
-    #[doc(hidden)]
     pub fn begin(path: &Path) -> FileWatch {
         FileWatch { path: path.to_owned(), before: path.metadata().ok() }
     }
 
     /// Fails if the file was written to since, so that `stored` may be only a part of it.
-    #[doc(hidden)]
     pub fn check(&self, stored: FileId) -> Result<(), ClientError> {
         if !self.has_changed(stored) {
             return Ok(());

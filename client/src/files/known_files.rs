@@ -34,7 +34,6 @@ const TRUST_VARIABLE: &str = "REMUDA_TRUST_FILE_TIMES";
 
 /// The files that one submission has read. It sees one state of each, on any file system.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct ReadFiles(Arc<Mutex<BTreeMap<Vec<u8>, FilePlan>>>);
 
 impl ReadFiles {

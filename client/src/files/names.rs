@@ -113,7 +113,6 @@ impl Client {
     }
 
     /// Removes a name, unless it has changed since it was read.
-    #[doc(hidden)]
     pub fn remove_unchanged(&self, found: &Named) -> Result<(), ClientError> {
         let name = &found.name;
         let key = name::key(name)?;

@@ -25,7 +25,6 @@ fn open_paths() -> MutexGuard<'static, Vec<PathBuf>> {
 
 /// A file or folder that is removed unless it is finished.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Partial {
     pub path: PathBuf,
     /// The handle that holds the lock. A regular file is open for writing.
@@ -41,7 +40,6 @@ impl Partial {
     }
 
     /// Creates an empty folder.
-    #[doc(hidden)]
     pub fn folder(target: &Path) -> Result<Partial, ClientError> {
         Partial::make(target, |path| fs::create_dir(path).and_then(|()| File::open(path)))
     }

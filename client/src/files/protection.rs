@@ -55,7 +55,6 @@ impl Protection {
 
 /// Internal. The stamp of some new data. Garbage collection spares that data while this value and
 /// its client live.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct LiveStamp {
     pub(crate) first: u64,
@@ -65,7 +64,6 @@ pub struct LiveStamp {
 impl LiveStamp {
     /// Returns today's stamp.
     #[must_use]
-    #[doc(hidden)]
     pub fn round(&self) -> u64 {
         match &self.protection {
             // A stamp of 0 says that a request names no new data.
@@ -75,7 +73,6 @@ impl LiveStamp {
     }
 
     /// Ends the protection. The stamp stays as it is now.
-    #[doc(hidden)]
     pub fn release(&mut self) {
         *self = LiveStamp { first: self.round(), protection: None };
     }

@@ -75,7 +75,6 @@ impl FileWriter {
     }
 
     /// Internal. Like [`FileWriter::finish`], but the file stays protected.
-    #[doc(hidden)]
     pub fn finish_protected(
         mut self,
         client: &Client,

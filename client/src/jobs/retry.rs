@@ -63,7 +63,6 @@ pub struct RetryDraft {
 
 impl RetryDraft {
     /// Returns the version that checkpoints of this program have, unless a retry has kept others.
-    #[doc(hidden)]
     pub fn own_checkpoint_version(&self) -> Result<FileId, ClientError> {
         let mut options = self.options.clone();
         options.checkpoint_version = None;

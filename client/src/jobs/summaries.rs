@@ -45,7 +45,6 @@ impl Client {
 
     /// Returns the first jobs with exactly this name, the newest first. It looks at `limit` jobs whose
     /// names and owners contain these texts.
-    #[doc(hidden)]
     pub fn jobs_named(
         &self,
         name: &str,

@@ -290,7 +290,6 @@ impl Transfer {
 
     /// Starts fetching a range of a block of content that has `length` bytes. Only the pieces that cover
     /// the range travel, unless a node can send only the whole block: that is then delivered. Ends with [`Output::Fetched`].
-    #[doc(hidden)]
     pub fn get_block_range<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,

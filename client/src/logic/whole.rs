@@ -207,7 +207,6 @@ impl Lineage {
     }
 
     /// Returns the place of a job in [`Lineage::parts`].
-    #[doc(hidden)]
     pub fn position_of(&self, job: JobId) -> Option<usize> {
         self.parts.iter().position(|part| part.id() == job)
     }

@@ -8,7 +8,6 @@ use super::kind::NoteKind;
 const SILENCE_VARIABLE: &str = "REMUDA_SILENCE";
 
 /// One line of the catalogue.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct CatalogueEntry {
     pub code: Code,
@@ -21,14 +20,12 @@ pub struct CatalogueEntry {
 macro_rules! catalogue {
     ($($kind:ident $section:literal { $(#[doc = $meaning:literal] $code:ident = $name:literal,)+ })+) => {
         /// What a note is about. Its sentence may change between releases.
-        #[doc(hidden)]
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Code {
             $($(#[doc = $meaning] $code,)+)+
         }
 
         /// All codes, in the order of [`Code`].
-        #[doc(hidden)]
         pub const CATALOGUE: &[CatalogueEntry] = &[$($(CatalogueEntry {
             code: Code::$code,
             name: $name,
@@ -256,7 +253,6 @@ catalogue! {
     }
 }
 
-#[doc(hidden)]
 impl Code {
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -282,7 +278,6 @@ impl Code {
 }
 
 /// The reason for which a task runs, in the order in which the user reads them.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RunReason {
     New,
@@ -297,7 +292,6 @@ pub enum RunReason {
     Scattered,
 }
 
-#[doc(hidden)]
 impl RunReason {
     /// The code of each, and the words that follow a number of such tasks. `EXAMPLE` is filled in.
     pub const ALL: [(&str, &str); 10] = [

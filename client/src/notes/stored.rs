@@ -8,7 +8,6 @@ use proto::status::OutputKind;
 
 use super::catalogue::Code;
 
-#[doc(hidden)]
 #[must_use]
 pub fn write_notice(code: Code, text: &str) -> String {
     match code {

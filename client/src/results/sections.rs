@@ -177,7 +177,6 @@ impl JobSection {
     }
 
     /// Works like [`JobSection::outputs`], but hides no notice.
-    #[doc(hidden)]
     pub fn outputs_with_notices(&self) -> Result<Vec<TaskOutputs>, ClientError> {
         let mut found = accepted(&self.read()?, |task| self.counts(task));
         found.iter_mut().for_each(|it| it.task_index = self.number(it.task_index));

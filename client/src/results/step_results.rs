@@ -12,7 +12,6 @@ use crate::connection::blocking::Client;
 use crate::error::ClientError;
 
 /// The outputs of a done task.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct StepResult {
     pub report: Report,
@@ -20,7 +19,6 @@ pub struct StepResult {
 }
 
 /// A file or folder.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutputMatch {
     pub path: Vec<u8>,
@@ -28,7 +26,6 @@ pub struct OutputMatch {
     pub outputs: Vec<Output>,
 }
 
-#[doc(hidden)]
 impl OutputMatch {
     #[must_use]
     pub fn file_name(&self) -> &[u8] {
@@ -48,7 +45,6 @@ impl OutputMatch {
     }
 }
 
-#[doc(hidden)]
 impl StepResult {
     pub fn of(client: &Client, mut outputs: Vec<Output>) -> Result<StepResult, ClientError> {
         client.expand(&mut outputs)?;

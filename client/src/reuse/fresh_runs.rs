@@ -25,7 +25,6 @@ const DERIVED_VERSION: usize = 8;
 /// Returns true if a job of commands was submitted without any kind of reuse. Each kind derives the
 /// job's UUID from its content.
 #[must_use]
-#[doc(hidden)]
 pub fn is_fresh_run(job: JobId) -> bool {
     job.to_uuid().get_version_num() != DERIVED_VERSION
 }

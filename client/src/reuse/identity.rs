@@ -24,7 +24,6 @@ const NAMESPACE_OF_MAPS: Uuid = Uuid::from_u128(0x7c0f0b5e_52f4_4d0b_9a53_1f6f0d
 
 /// The numbered UUIDs of equal jobs. A job takes the next if the results of all before it are unusable.
 /// Two clients that start at the same moment thus choose one UUID, and make one job.
-#[doc(hidden)]
 #[derive(Debug)]
 pub enum Series {
     Commands {
@@ -41,7 +40,6 @@ pub enum Series {
     },
 }
 
-#[doc(hidden)]
 impl Series {
     pub(super) fn of_commands(content: &[u8], scope: &str) -> Series {
         Series::Commands { content: digest_of(content), scope: scope.to_owned() }

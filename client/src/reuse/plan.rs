@@ -114,7 +114,6 @@ pub(super) enum Action {
 }
 
 /// What the submission of a job of commands does.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct ReusePlan {
     /// The UUID of the new job, or of the one that takes its place.
@@ -132,7 +131,6 @@ pub(super) struct Heading {
     pub(super) is_installed: bool,
 }
 
-#[doc(hidden)]
 impl ReusePlan {
     /// Returns the plan of a job that takes nothing.
     #[must_use]
@@ -235,7 +233,6 @@ impl EarlierJobs {
         self.0.get(&job)?.oldest_source().map(Lineage::id)
     }
 
-    #[doc(hidden)]
     pub fn add_planned(&mut self, plan: ReusePlan) {
         match plan.action {
             // The masters know its results.

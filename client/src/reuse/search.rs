@@ -19,7 +19,6 @@ const FURTHER_TASKS: u64 = 1_000_000;
 const PAGE_JOBS: usize = 32;
 
 /// One place in a [`Series`].
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct SeriesEntry {
     pub number: u64,
@@ -39,7 +38,6 @@ pub(super) struct Namesakes {
 
 impl Client {
     /// Returns the first job of a series from `number` on that the masters list, or else its end.
-    #[doc(hidden)]
     pub fn next_in_series(
         &self,
         series: &Series,

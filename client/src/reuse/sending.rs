@@ -15,7 +15,6 @@ use crate::logic::jobs::{Request, Submission};
 use crate::upload::{TOO_LONG, of_pointer};
 
 /// What a new job may take of earlier ones.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub enum ReuseUnit {
     /// An equal job as a whole, of any name and owner.
@@ -33,7 +32,6 @@ impl ReuseUnit {
     }
 }
 
-#[doc(hidden)]
 impl Client {
     /// Says what [`Client::submit_with_reuse`] would do.
     pub fn plan_reuse(

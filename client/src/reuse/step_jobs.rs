@@ -21,7 +21,6 @@ use crate::notes::RunReason;
 use crate::upload::{TOO_LONG, TaskList, of_pointer};
 
 /// What a step's job has beyond its template.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct StepJob {
     pub job: JobId,
@@ -38,7 +37,6 @@ pub struct StepJob {
 }
 
 /// Such a job, with all its files stored.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct PreparedStep {
     /// The tasks whose earlier results cannot be had. If there are any, the flow needs another plan.
@@ -48,7 +46,6 @@ pub struct PreparedStep {
     oldest_us: u64,
 }
 
-#[doc(hidden)]
 impl Client {
     /// Hashes what a template contributes to results.
     pub fn fingerprint_of_template(

@@ -15,7 +15,6 @@ use super::fingerprint::{Fingerprint, fingerprint_of};
 const REPLICATE_BITS: Fingerprint = u32::MAX as Fingerprint;
 
 /// What has become of a task of an earlier run.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EarlierState {
     Done(TaskAddress),
@@ -30,7 +29,6 @@ pub enum EarlierState {
     Unusable,
 }
 
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepDecision {
     Run,
@@ -41,7 +39,6 @@ pub enum StepDecision {
     Omit,
 }
 
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct StepTask {
     pub key: Fingerprint,
@@ -52,14 +49,12 @@ pub struct StepTask {
 }
 
 /// The settings of a step that change no output, and so are in no key.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct StepTerms {
     pub is_temporary: bool,
     pub skip_codes: Vec<i32>,
 }
 
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct EarlierTask {
     pub token: Fingerprint,
@@ -72,7 +67,6 @@ pub struct EarlierTask {
 }
 
 /// A task of the new run.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct NewTask {
     first_key: Fingerprint,
@@ -80,7 +74,6 @@ pub struct NewTask {
     is_fresh: bool,
 }
 
-#[doc(hidden)]
 impl NewTask {
     /// `content` is all that reaches it. The title of its row only tells replicates apart.
     #[must_use]
@@ -90,7 +83,6 @@ impl NewTask {
 }
 
 /// The tasks of a flow's earlier runs, as one new run sees them.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct EarlierTasks {
     by_key: BTreeMap<Fingerprint, Box<EarlierTask>>,
@@ -102,7 +94,6 @@ pub struct EarlierTasks {
     random: u128,
 }
 
-#[doc(hidden)]
 impl EarlierTasks {
     #[must_use]
     pub fn new(random: u128, lost: BTreeSet<Fingerprint>) -> EarlierTasks {

@@ -12,7 +12,6 @@ use crate::logic::whole::{Lineage, Part, end_or_now};
 use crate::notes::Code;
 
 /// Why the results of an equal job are not taken.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defect {
     Lost,
@@ -33,7 +32,6 @@ pub enum Defect {
     NameRefused,
 }
 
-#[doc(hidden)]
 impl Defect {
     /// Returns the words after "the job is the same, but".
     #[must_use]
@@ -66,14 +64,12 @@ impl Defect {
 }
 
 /// What is wrong with the results that a job has, whoever wants them.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct ResultCheck {
     lost_parts: Vec<JobId>,
     of_all_parts: Option<Defect>,
 }
 
-#[doc(hidden)]
 impl ResultCheck {
     #[must_use]
     pub fn defect(&self) -> Option<Defect> {
@@ -87,7 +83,6 @@ impl ResultCheck {
 
 impl Client {
     /// Commands, calls and imports all ask this before they take a result of a job.
-    #[doc(hidden)]
     pub fn check_results(&self, job: &Lineage) -> Result<ResultCheck, ClientError> {
         let mut lost_parts = Vec::new();
         for (_, part) in job.counted_parts() {

@@ -131,7 +131,6 @@ pub struct Extras {
     /// True if every link in a local folder stays a link.
     pub keeps_links: bool,
     /// The `{index}` of the first line.
-    #[doc(hidden)]
     pub first_line_index: u64,
     /// The labels. Checking fills in all but the name of a script.
     pub labels: Labels,
@@ -272,7 +271,6 @@ impl CheckedDraft {
     }
 
     /// Returns the text of the program, if the job carries a script.
-    #[doc(hidden)]
     #[must_use]
     pub fn script(&self) -> Vec<u8> {
         self.draft.script(local_start(self.options(), self.labels()))
@@ -297,7 +295,6 @@ impl CheckedDraft {
     }
 
     /// Returns the program and its arguments in a line, and then the script that the job carries.
-    #[doc(hidden)]
     #[must_use]
     pub fn command_text(&self) -> Vec<u8> {
         let Runtime::Command { program, mut arguments } = self.draft.trial().runtime else {
@@ -311,7 +308,6 @@ impl CheckedDraft {
     }
 
     /// Sets [`WALKS_VARIABLE`].
-    #[doc(hidden)]
     pub fn mark_walks(&mut self) {
         self.draft.settings.environment.push((WALKS_VARIABLE.into(), "1".into()));
     }
@@ -323,7 +319,6 @@ impl CheckedDraft {
     }
 
     /// Works like [`CheckedDraft::caveat`], for tasks that also get these local files in another way.
-    #[doc(hidden)]
     #[must_use]
     pub fn caveat_with(&self, carried: &[&Path]) -> Option<String> {
         let mut named = self.named_files.clone()?;
@@ -347,7 +342,6 @@ impl CheckedDraft {
 }
 
 /// The inputs and jobs that were checked may get their UUIDs only later.
-#[doc(hidden)]
 impl CheckedDraft {
     pub fn inputs_mut(&mut self) -> &mut Vec<DraftInput> {
         &mut self.draft.inputs

@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use client::internal::Code;
+use client::Code;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 

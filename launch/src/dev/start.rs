@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use client::internal::Code;
+use client::Code;
 use node::clock::Clock;
 use node::stop::Stop;
 use parking_lot::Mutex;

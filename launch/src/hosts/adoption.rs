@@ -3,7 +3,7 @@
 //! A host may lie. So it tells only of itself, only if the user has named it, and its word alone neither
 //! gets it a key nor removes a node.
 
-use client::internal::Code;
+use client::Code;
 use core::net::SocketAddr;
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! `remuda down`: stops the hosts of a cluster, and deletes their folders.
 
-use client::internal::Code;
+use client::Code;
 use node::stop::Stop;
 use terminal::failure::{Context, Failure};
 use terminal::output;

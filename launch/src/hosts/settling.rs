@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use client::internal::Code;
+use client::Code;
 use client::logic::answers::NodeSummary;
 use client::logic::jobs::RingOrder;
 use node::clock::Clock;

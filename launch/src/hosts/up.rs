@@ -3,7 +3,7 @@
 //! A new cluster is made whole or not at all. In an existing one, a host that fails its checks is left
 //! as it is, and the others go on. Each step can be repeated, so another run completes a killed one.
 
-use client::internal::Code;
+use client::Code;
 use node::keys::{Credentials, KeyFile};
 use node::stop::Stop;
 use proto::access::with_key;

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use client::internal::Code;
 use client::logic::demand::Demand;
 use client::logic::jobs::Write;
-use client::{Client, ClientError, Lock, LockMode, LockStatus};
+use client::{Client, ClientError, Code, Lock, LockMode, LockStatus};
 use node::clock::{Clock, time_of_day};
 use node::stop::Stop;
 use proto::status::Role;

@@ -7,8 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use client::internal::Code;
-use client::{Client, private_folder};
+use client::{Client, Code, private_folder};
 use node::stop::Stop;
 use proto::description::LOCAL_RUN_LABEL;
 use rustix::process::{Pid, Signal, kill_process};

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use client::internal::Code;
+use client::Code;
 use node::config::{Loaded, NodeConfig, Origin};
 use proto::status::Role;
 use proto::time::Duration;

@@ -1,6 +1,6 @@
 //! Records the tasks that a run takes, and waits for those that it has left to other runs of its command.
 
-use client::internal::Code;
+use client::Code;
 use proto::ids::JobId;
 use terminal::failure::Failure;
 use terminal::output;

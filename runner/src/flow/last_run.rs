@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::Path;
 
-use client::internal::Code;
+use client::Code;
 use client::logic::jobs::RingOrder;
 use launch::private::{OwnWorker, Servers};
 use node::clock::Clock;

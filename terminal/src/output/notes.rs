@@ -3,8 +3,7 @@
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use client::Notes;
-use client::internal::Code;
+use client::{Code, Notes};
 
 use super::style;
 

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
-use client::internal::Code;
+use client::Code;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
 use node::clock::Clock;
 use proto::time::{Duration, Instant};

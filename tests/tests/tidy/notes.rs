@@ -1,7 +1,7 @@
 //! Makes `docs/reference/notes.md` from the catalogue, and checks the codes against their uses.
 //! `UPDATE_EXPECT=1` rewrites the page.
 
-use client::internal::{CATALOGUE, Code, RunReason};
+use client::{CATALOGUE, Code, RunReason};
 
 use crate::none;
 use crate::source::{has_word, tree};

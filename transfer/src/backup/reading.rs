@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use client::internal::BlockSource;
+use client::BlockSource;
 use client::logic::check::{BlockStore, Checkup, Replicas, check};
 use client::logic::transfer::SourceBlock;
 use proto::digest::verify;

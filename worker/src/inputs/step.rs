@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use client::internal::{OutputMatch, StepResult};
-use client::{Client, ClientError, ResultReader};
+use client::{Client, ClientError, OutputMatch, ResultReader, StepResult};
 use node::placeholders::{Values, capture, fill_pattern, names};
 use parking_lot::Mutex;
 use proto::flow::{

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use client::internal::{Code, write_notice};
+use client::{Code, write_notice};
 use mount::TaskReads;
 use node::clock::{Clock, time_of_day};
 use proto::description::{Runtime as RuntimeKind, Start};

@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use client::internal::{Code, write_notice};
+use client::{Code, write_notice};
 use proto::description::Start;
 use proto::segment::NOTICE_PREFIX;
 use rustix::fs::{CWD, Mode, RenameFlags, mkfifoat, renameat_with};

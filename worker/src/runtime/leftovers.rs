@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use client::internal::{Code, write_notice};
+use client::{Code, write_notice};
 use node::clock::time_of_day;
 use node::descriptors::path_of;
 use node::pattern::Pattern;

@@ -15,7 +15,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use client::internal::{Code, write_notice};
+use client::{Code, write_notice};
 use node::keys::holds_keys_with;
 use node::pattern::Pattern;
 use proto::description::PATH_BYTES;

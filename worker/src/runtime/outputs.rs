@@ -11,7 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use client::internal::{Code, write_notice};
+use client::{Code, write_notice};
 use node::descriptors::path_of;
 use node::display::format_bytes;
 use proto::description::RESULT_OUTPUT;

@@ -3,7 +3,7 @@
 //! Either attempt can give the outcome, so both say it. The second knows it from its dispatch, and the
 //! first from the long silence of its worker.
 
-use client::internal::{Code, write_notice};
+use client::{Code, write_notice};
 use node::clock::Clock;
 use node::logic::pace::IN_PLACE_WAIT;
 use parking_lot::Mutex;

@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use client::Notes;
-use client::internal::Code;
+use client::{Code, Notes};
 use node::input_walks::advice_for_link;
 use proto::description::PlaceholderValues;
 use proto::flow::INPUTS_FOLDER;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::internal::OutputMatch;
+use client::OutputMatch;
 use node::text::tidy_path;
 use proto::flow::{INPUTS_FOLDER, InputKind, InputRule, TimesByPath};
 use proto::segment::{Output, OutputContent};

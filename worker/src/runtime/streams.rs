@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-use client::internal::{Code, write_notice};
+use client::{Code, write_notice};
 use proto::gap::{self, END_BYTES};
 use proto::limits::STREAM_BYTES;
 use proto::segment::NOTICE_PREFIX;

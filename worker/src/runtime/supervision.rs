@@ -2,7 +2,7 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 
-use client::internal::{Code, write_notice};
+use client::{Code, write_notice};
 use proto::description::DEFAULT_GRACE;
 use proto::status::Cause;
 use proto::time::{Duration, Instant};

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::internal::Code;
-use client::{DraftInput, DraftProgram, InputFrom, LinesFrom, Notes, Survey, Tasks, Work};
+use client::{Code, DraftInput, DraftProgram, InputFrom, LinesFrom, Notes, Survey, Tasks, Work};
 use proto::description::{
     ALL_CPUS, CONDA_INPUT, DEFAULT_GRACE, FOR_GET_VARIABLE, IMAGE_INPUT, IN_START_FOLDER,
     STDIN_INPUT, Start, UMASK_VARIABLE, WORKDIR_INPUT,

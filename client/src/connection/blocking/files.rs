@@ -170,7 +170,6 @@ impl Client {
     }
 
     /// Works like [`Client::begin_block`], but gives the bytes in the frame that has brought them.
-    #[doc(hidden)]
     pub fn begin_shared_block(
         &self,
         block: BlockId,
@@ -183,7 +182,6 @@ impl Client {
 
     /// Starts fetching and verifying a range of a block of content that has `length` bytes. The result is
     /// the whole block if that had to be fetched.
-    #[doc(hidden)]
     pub fn begin_block_range(
         &self,
         block: BlockId,

@@ -45,7 +45,6 @@ impl Client {
     }
 
     /// Stores local files, and returns their nodes for a tree. Also names those that have changed meanwhile.
-    #[doc(hidden)]
     pub fn put_files(
         &self,
         paths: &[&Path],

@@ -60,7 +60,6 @@ impl Client {
     }
 
     /// Stores files and folders, and returns them in the same order, with notes for the user.
-    #[doc(hidden)]
     pub fn put_each(
         &self,
         files: Vec<RowFile>,

@@ -16,7 +16,6 @@ use crate::connection::direct::{NodeReply, ReadProgress};
 /// The texts of their errors are sentences for the user.
 impl Workers<'_> {
     /// Lists the files of a running task that are at `path` or below it.
-    #[doc(hidden)]
     pub fn list_files(
         &mut self,
         address: &str,
@@ -29,7 +28,6 @@ impl Workers<'_> {
     }
 
     /// Reads a piece of a running task's file.
-    #[doc(hidden)]
     pub fn read_file(
         &mut self,
         address: &str,
@@ -41,7 +39,6 @@ impl Workers<'_> {
     }
 
     /// Tells a worker to stop running tasks and to queue them again. Without a job, that means all jobs.
-    #[doc(hidden)]
     pub fn requeue(
         &mut self,
         address: &str,

@@ -12,7 +12,6 @@ use crate::results::output_paths::{OutputAt, at};
 /// Internal. An attempt whose outputs can be read.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct StoredAttempt {
     /// Its number, from 1 on. One that ran beside another has `.$REMUDA_ATTEMPT` behind that.
     pub label: String,
@@ -25,7 +24,6 @@ pub struct StoredAttempt {
 
 impl Client {
     /// Internal. Lists the stored attempts of a task, the oldest first.
-    #[doc(hidden)]
     pub fn stored_attempts(
         &self,
         whole: &Lineage,
@@ -69,7 +67,6 @@ impl Client {
     }
 
     /// Internal. Works like [`Client::output_at`], for one of the attempts of `task`.
-    #[doc(hidden)]
     pub fn output_of_attempt(
         &self,
         task: TaskIndex,

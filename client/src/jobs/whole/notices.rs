@@ -55,7 +55,6 @@ impl Client {
     }
 
     /// Works like [`Client::notices`], with their codes.
-    #[doc(hidden)]
     pub fn coded_notices(&self, whole: &Lineage) -> Result<Notes, ClientError> {
         let mut notes = self.notices_without_repairs(whole)?;
         notes.push(Code::MixedResults, self.mixture(whole)?);

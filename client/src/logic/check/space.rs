@@ -8,7 +8,6 @@ use super::{BlockStore, BlockUse, Branch, Walk};
 
 /// The bytes of one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct SpaceTally {
     /// All that it needs.
     pub bytes: u64,
@@ -18,7 +17,6 @@ pub struct SpaceTally {
 
 /// The use of space.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct SpaceTallies {
     /// In the order of the keepers.
     pub keepers: Vec<SpaceTally>,

@@ -56,7 +56,6 @@ impl ResultReader {
     }
 
     /// Returns the outputs of a task that is done, as its segment lists them.
-    #[doc(hidden)]
     pub fn outputs(&self, client: &Client, task: u64) -> Result<Vec<Output>, ClientError> {
         let is_coming = |state: &mut State| {
             state

@@ -68,7 +68,6 @@ impl Selection {
     }
 
     /// Internal. Makes a folder of files with these paths.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_outputs(outputs: Vec<Output>, times: TimesByPath) -> Selection {
         Selection { outputs, is_file: false, times }

@@ -1,8 +1,7 @@
 //! Tests realistic user files: lists, programs and folders that other tools saved, or that contain
 //! links and pipes.
 
-use client::FolderOptions;
-use client::internal::FileWatch;
+use client::{FileWatch, FolderOptions};
 
 use crate::support::cluster::{Cluster, Frozen};
 use crate::tasks::images::client_of;

@@ -10,7 +10,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-use client::internal::{Code, write_notice};
+use client::{Code, write_notice};
 use proto::description::{DEFAULT_GRACE, RESULT_OUTPUT};
 use proto::ids::{JobId, TaskIndex};
 use proto::name::Pointer;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 
-use client::internal::{Code, write_notice};
+use client::{Code, write_notice};
 use node::clock::Clock;
 use proto::description::DEFAULT_GRACE;
 use proto::ids::JobId;
