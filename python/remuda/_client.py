@@ -162,6 +162,7 @@ class Client:
         access: tasks may use a closed cluster in your name, so calls can submit calls.
         image: "docker://NAME", an archive, a .sif or "name:NAME". conda: an environment's file.
         in_place: tasks start in the current folder. workdir: each starts in a copy of this folder.
+        include: the keys and the hidden entries at its top that `workdir` sends all the same.
         python: the path of the interpreter on the workers.
         packages: "mine", a list of requirements, a requirements file or uv.lock; they travel along.
         modules: local modules to send although this process has not imported them.
@@ -434,7 +435,7 @@ class Client:
             stored = _remote.stored(connection, "data", path, self._options.replicas)
             file, named = _remote.file_of(connection, path, stored), stored.pointer
         elif os.path.isdir(path := os.path.abspath(path)):
-            stored = Stored.by(connection, lambda files: files.put_folder(path, False, False))
+            stored = Stored.by(connection, lambda files: files.put_folder(path, False))
             file, named = File(connection, stored, label=os.path.basename(path)), stored.pointer
         else:
             if os.path.exists(path) and not os.path.isfile(path):

@@ -39,6 +39,7 @@ class _Options(JobArguments, ProgramArguments, total=False):
     conda: StrPath | None
     in_place: bool
     workdir: StrPath | None
+    include: StrPath | Iterable[StrPath]
     reuse: bool | Literal["tasks", "rows"]
     umask: int
 
@@ -83,6 +84,7 @@ class _RetryOptions(LimitArguments, total=False):
     gpus: int
     env: Mapping[str, str | None] | Iterable[str]
     workdir: StrPath | None
+    include: StrPath | Iterable[StrPath]
 
 
 class RetryArguments(_RetryOptions, total=False):
@@ -167,6 +169,7 @@ class RetryRequest:
     limits: str
     env: Sequence[tuple[str, str]]
     workdir: str | None
+    include: Sequence[str]
     cancelled: bool = False
     cause: str | None = None
     exit_code: int | None = None
@@ -180,7 +183,7 @@ class RetryRequest:
         own, rest = _split(arguments, RetryArguments)
         options = Options().changed(rest, RetryArguments)
         own["args"] = _words(own.get("args", ()), has_program="script" not in own)
-        return RetryRequest(options.settings, options.env, options.workdir, **own)
+        return RetryRequest(options.settings, options.env, options.workdir, options.include, **own)
 
 
 def refuse_removals(arguments: Mapping[str, Any], below: str) -> None:

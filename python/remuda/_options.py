@@ -36,6 +36,7 @@ class OptionArguments(JobArguments, total=False):
     initargs: Iterable[Any]
     in_place: bool
     workdir: StrPath | None
+    include: StrPath | Iterable[StrPath]
     exclude: Iterable[str]
     echo: bool
     reuse: bool | Literal["tasks", "rows"] | None
@@ -82,6 +83,8 @@ class Options:
     # Absolute paths.
     in_place: str | None = None
     workdir: str | None = None
+    # Paths inside `workdir`.
+    include: tuple[str, ...] = ()
     exclude: tuple[str, ...] = ()
     echo: bool = True
     # "job", "tasks" or "rows".
@@ -93,7 +96,7 @@ class Options:
     def __getstate__(self) -> dict[str, Any]:
         fields = {it.name: getattr(self, it.name) for it in dataclasses.fields(self)}
         # A captured client of an earlier run stays equal.
-        for name in ("reuse", "after_each", "batch", "depends"):
+        for name in ("reuse", "after_each", "batch", "depends", "include"):
             if not fields[name]:
                 del fields[name]
         return _option_states.state_of(fields)
@@ -260,6 +263,10 @@ def _in_place(value: Any) -> str | None:
     return os.getcwd() if value else None
 
 
+def _paths(value: Any) -> tuple[str, ...]:
+    return tuple(map(os.fspath, [value] if isinstance(value, (str, os.PathLike)) else value))
+
+
 def _workdir(value: Any) -> str | None:
     if value is not None and not os.path.isdir(value):
         raise ValueError("give a folder")
@@ -329,6 +336,7 @@ _READERS: dict[str, Any] = {
     "initializer": _initializer,
     "in_place": _in_place,
     "workdir": _workdir,
-    "exclude": lambda value: (value,) if isinstance(value, str) else tuple(map(os.fspath, value)),
+    "include": _paths,
+    "exclude": _paths,
     "echo": bool,
 }

@@ -21,6 +21,7 @@ pub(crate) struct Options {
     pub(crate) env: Vec<(String, String)>,
     pub(crate) in_place: Option<PathBuf>,
     workdir: Option<PathBuf>,
+    include: Vec<PathBuf>,
 }
 
 fn settings(json: &Bound<'_, PyAny>) -> PyResult<Settings> {
@@ -133,7 +134,9 @@ impl Options {
             command.env(name, value);
         }
         self.in_place.as_ref().map(|folder| command.in_place_at(folder));
-        self.workdir.as_ref().map(|folder| command.workdir(folder));
+        if let Some(folder) = &self.workdir {
+            self.include.iter().fold(command.workdir(folder), |command, path| command.include(path));
+        }
         self.image
             .as_ref()
             .map(Input::parse_software)
@@ -160,6 +163,7 @@ pub(crate) struct RetryRequest {
     script: Option<Vec<u8>>,
     env: Vec<(String, String)>,
     workdir: Option<PathBuf>,
+    include: Vec<PathBuf>,
 }
 
 impl RetryRequest {
@@ -173,6 +177,9 @@ impl RetryRequest {
         self.exit_code.map(|it| retry.exit_code(it));
         retry.fresh(self.fresh);
         self.workdir.map(|folder| retry.workdir(folder));
+        for path in self.include {
+            retry.include(path);
+        }
         for (name, value) in self.env {
             retry.env(name, value);
         }

@@ -85,14 +85,31 @@ impl Files {
         py: Python<'_>,
         path: PathBuf,
         with_times: bool,
-        is_workdir: bool,
     ) -> PyResult<(PointerTuple, Stamp)> {
         let mut options = FolderOptions::default();
-        options.is_workdir = is_workdir;
         options.keeps_times = with_times;
         self.store(py, move |client| {
             Ok(client.put_tree_with(&path, &options, &mut |_| {})?.0.pointer)
         })
+    }
+
+    /// Also returns the notes on what it has left out.
+    fn put_workdir(
+        &self,
+        py: Python<'_>,
+        path: PathBuf,
+        included: Vec<PathBuf>,
+    ) -> PyResult<((PointerTuple, Stamp), Vec<String>)> {
+        let (sender, notes) = std::sync::mpsc::channel();
+        let stored = self.store(py, move |client| {
+            let mut options = FolderOptions::default();
+            options.set_workdir(&included);
+            let (stored, notes) = client.put_tree_with(&path, &options, &mut |_| {})?;
+            _ = sender.send(notes);
+            Ok(stored.pointer)
+        })?;
+        let spelled = notes.try_iter().flatten().map(|text| remuda::FrontEnd::Python.spell(&text));
+        Ok((stored, spelled.collect()))
     }
 
     /// Stores local files as a tree, each under the given path. With `must_be_complete`, fails if one

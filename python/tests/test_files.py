@@ -62,6 +62,16 @@ def test_in_place_waits_for_a_worker_that_sees_the_folder(client, here, until):
     job.cancel()
 
 
+def test_a_workdir_names_the_hidden_entries_that_stay_here(client, tmp_path):
+    for name in (".env", ".config", "a"):
+        (tmp_path / name).touch()
+    copied = client.options(workdir=tmp_path, include=[".config"])
+    with pytest.warns(remuda.RemudaWarning, match=r"\.env"):
+        assert sorted(copied.submit(os.listdir).result()) == [".config", "a"]
+    with pytest.warns(remuda.RemudaWarning, match=r"\.env"):
+        copied.submit_command(["sh", "-c", "test -e .config && test ! -e .env"]).result()
+
+
 def test_each_call_has_its_own_copy_of_the_workdir(client, here):
     def change(n):
         path = Path("data/input.csv")

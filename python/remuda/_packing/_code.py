@@ -11,9 +11,10 @@ import sys
 import time
 from collections.abc import Iterable
 
-from .. import _task
+from .. import _native, _task
 from .._connection import Connection
 from .._errors import NotPicklable, warn
+from .._on_worker._parcels import Pointer
 from .._options import Options
 from .._stored import LARGE_BYTES, Packer, Stored, cached
 from . import _constant, _layout, _local_state, _modules, _packages, _remote, _source
@@ -108,7 +109,7 @@ class Finder:
             if _modules.is_users(name) and (source := _source.of(name, path)):
                 code.sources[name] = source
         if folder := options.workdir:
-            code.workdir = Stored.by(connection, lambda to: to.put_folder(folder, False, True))
+            code.workdir = Stored.by(connection, lambda to: _put_workdir(to, folder, options.include))
         if _task.header:
             # The calls of a call get its own code.
             pointers, address = tuple(_task.header["code"]), connection.address
@@ -195,6 +196,15 @@ class Finder:
         return dataclasses.replace(code, state=state, stored=tuple(packer.stored.values()))
 
 
+def _put_workdir(
+    files: _native.Files, folder: str, included: tuple[str, ...]
+) -> tuple[Pointer, _native.Stamp]:
+    stored, notes = files.put_workdir(folder, included)
+    for text in notes:
+        warn("upload", text)
+    return stored
+
+
 def find(connection: Connection, options: Options, wanted: set[str], *, rescan: bool) -> Code:
     key = (
         "code",
@@ -202,6 +212,7 @@ def find(connection: Connection, options: Options, wanted: set[str], *, rescan: 
         options.packages,
         options.exclude,
         options.workdir,
+        options.include,
         options.image,
         options.conda,
     )

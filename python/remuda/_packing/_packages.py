@@ -76,7 +76,7 @@ def trees(connection: Connection, packages: str | tuple[str, ...] | None) -> lis
 
 
 def _store(connection: Connection, folder: str) -> Stored:
-    return Stored.by(connection, lambda files: files.put_folder(folder, True, False))
+    return Stored.by(connection, lambda files: files.put_folder(folder, True))
 
 
 def _install(packages: str | tuple[str, ...]) -> str:
