@@ -44,17 +44,7 @@ fn fetch_once(client: &Client) -> Result<(BackupPiece, Vec<u8>), ClientError> {
     }
 }
 
-/// Returns true if the masters can keep garbage collection away from a running backup.
-pub fn has_holds(client: &Client) -> Result<bool> {
-    Ok(data_format(client)? >= 4)
-}
-
-pub(crate) fn data_format(client: &Client) -> Result<u32> {
-    let (state, _) = client.loss_state()?;
-    Ok(state.format)
-}
-
-/// Runs `work` under such a hold.
+/// Runs `work` while the masters keep garbage collection away.
 pub fn with_hold<T, E: From<Error>>(
     client: &Client,
     work: impl FnOnce() -> Result<T, E>,

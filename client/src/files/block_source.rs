@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
 
@@ -14,7 +13,7 @@ use crate::connection::service::StreamItem;
 use crate::error::ClientError;
 use crate::logic::transfer::{GetId, TransferError};
 
-pub trait BlockSource: Send + Sync + RefUnwindSafe {
+pub trait BlockSource: Send + Sync {
     /// Returns the verified bytes of a block, or `None` if they cannot be had.
     fn read(&self, block: BlockId) -> Option<Vec<u8>>;
 }

@@ -37,7 +37,7 @@ pub(crate) fn detach(flags: &DevStart) -> Result<(), Failure> {
     output::print(&addresses)
 }
 
-/// Scripts get no note, because those of earlier releases may expect silence.
+/// Only a person at a terminal has a use for this.
 pub(super) fn suggest_dashboard() {
     if std::io::IsTerminal::is_terminal(&std::io::stderr()) {
         output::note(Code::NextStep, "to see the cluster in a browser: remuda dashboard");

@@ -1,7 +1,7 @@
 //! Tracks the large replies that have not reached their readers yet, and limits them.
 //!
 //! On a slow link such replies wait in the node's memory. Only the reader knows when one has arrived,
-//! so it sends a receipt. Readers of release 0.2.0 send none, and only their queue's limit holds.
+//! so it sends a receipt.
 
 use std::collections::BTreeMap;
 

@@ -8,7 +8,7 @@ use master::backup_file::Backup;
 use node::clock::time_of_day;
 use proto::ids::LogIndex;
 use proto::keepers::Keepers;
-use remuda::admin::backup::{LastBackup, await_turn, fetch_state, has_holds, with_hold};
+use remuda::admin::backup::{LastBackup, await_turn, fetch_state, with_hold};
 use remuda::remote::error::{Error, Result};
 
 use super::archive::Archive;
@@ -69,9 +69,8 @@ impl SavedState<'_> {
             let text = format!("{} holds a backup with files", self.name.display());
             return Err(Error::Invalid(text).hint("add --files, or choose another place"));
         }
-        // A hold pauses garbage collection. Masters before format 4 have none.
-        let backup =
-            if has_holds(client)? { with_hold(client, || fetch(client)) } else { fetch(client) }?;
+        // A hold pauses garbage collection.
+        let backup = with_hold(client, || fetch(client))?;
         let old = self.place.read_newest()?;
         self.refuse_other(&old, &backup)?;
         let (files, written) = new_files(client, &backup, note)?;
@@ -88,10 +87,6 @@ impl SavedState<'_> {
         begin: impl FnOnce() -> Result<Progress>,
         note: &mut dyn FnMut(&str),
     ) -> Result<Saved> {
-        if !has_holds(client)? {
-            let text = "a backup with files needs data format 4".into();
-            return Err(Error::Failed(text).hint("upgrade all masters"));
-        }
         let lock = await_turn(client, note)?;
         let has_turn = || lock.token().is_some() && check_interruption().is_ok();
         self.place.remove_unfinished(Dated::is_name)?;
