@@ -85,8 +85,7 @@ pub(super) fn errors(folder: &Path) -> BTreeMap<HostNode, String> {
     });
     let log = is_fresh.then(|| std::fs::read_to_string(path).ok()).flatten().unwrap_or_default();
     let of = |node: HostNode| {
-        // The supervisor may be that of an earlier release, whose log is its only record.
-        let mark = format!("note: the {node} ended (exit code ");
+        let mark = format!(" the {node} ended (exit code ");
         let (before, code) = log.rsplit_once(&mark)?;
         let error = before.lines().rev().find_map(|it| it.strip_prefix("error: "))?;
         (code.starts_with("2)") || log.matches(&mark).count() >= 3)

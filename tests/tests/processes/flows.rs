@@ -167,7 +167,7 @@ fn a_failure_blocks_its_readers_unless_it_skips_the_row() {
 #[test]
 fn a_notice_is_printed_and_outlasts_its_temporary_step() {
     prints(
-        r#"left='echo 1 >out; seq 9 | tee >(exec >/dev/null 2>&1; sleep 600; cat) >/dev/null'
+        r#"left='echo 1 >out; sleep 600 &'
         step first "$left" 'output = "out"' 'temporary = true'
         step next 'cat {input:a} >out' 'input = "a=job:first/out"' 'output = "out"' 'temporary = true'
         step kept 'cat {input:a} >out' 'input = "a=job:next/out"' 'output = "out"'

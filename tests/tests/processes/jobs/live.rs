@@ -152,7 +152,7 @@ fn following_continues_with_the_next_attempt_after_a_lost_one() {
     assert!(said == lines(lost, LINES) + &whole, "not every byte of both attempts once");
     assert_eq!(
         Follower::said(&cluster, "err"),
-        "note: task 0 was restarted; the output of the new attempt follows\n"
+        "note: [attempts] task 0 was restarted; the output of the new attempt follows\n"
     );
     assert!(cluster.run(&["logs", &job]).stdout == whole, "what counts is the last attempt");
 }
@@ -173,13 +173,13 @@ fn the_output_of_a_job_comes_in_the_order_of_its_tasks() {
 
     let all = |what: &str| (0..20).map(|task| format!("{what} of {task}\n")).collect::<String>();
     let said = cluster.run(&["logs", &job]);
-    let note = format!("note: 13 of 20 tasks failed; which: remuda tasks {job} --state failed\n");
+    let note = format!("note: [failed_tasks] 13 of 20 tasks failed; which: remuda tasks {job} --state failed\n");
     assert_eq!((said.exit, said.stdout, said.stderr), (0, all("out"), all("error") + &note));
     let errors = cluster.run(&["logs", &job, "--stderr"]);
     assert_eq!((errors.stdout, errors.stderr), (all("error"), note));
     let one = cluster.run(&["logs", &format!("{job}/7")]);
     assert_eq!(one.stdout, "out of 7\n");
-    assert_eq!(one.stderr, "error of 7\nnote: task 7 failed with exit code 1\n");
+    assert_eq!(one.stderr, "error of 7\nnote: [failed_tasks] task 7 failed with exit code 1\n");
 }
 
 #[test]

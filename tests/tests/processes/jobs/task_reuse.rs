@@ -181,7 +181,7 @@ fn rows_keep_their_numbers_if_any_script_reads_them() {
         r#"mkdir -p v/.hidden many; echo 'echo $REMUDA_INDEX' | tee v/plain >v/.hidden/f.sh; echo '. ./plain' >v/outer
            (cd many; seq -f %g.py 2001 | xargs touch)
            moved() { name=$1; shift; for s in a z,a; do submit --name $name --reuse=rows --param s=$s "$@"; done 2>&1 | grep -o '. of 2'; }
-           { moved p --workdir v -- sh plain; moved o --workdir v -- sh outer; moved h --workdir v -- sh .hidden/f.sh
+           { moved p --workdir v -- sh plain; moved o --workdir v -- sh outer; moved h --workdir v --include .hidden -- sh .hidden/f.sh
              moved m --workdir many -- true; moved unread --workdir v -- true; } | cut -c1 | xargs"#,
         "0 0 0 0 1\n",
     );

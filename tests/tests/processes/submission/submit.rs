@@ -280,7 +280,7 @@ fn outputs_of_an_unfinished_job_are_reported_as_incomplete() {
     let job =
         cluster.submit(&["--array", "0-1", "--", "sh", "-c", "test $REMUDA_TASK = 0 || sleep 600"]);
     let listed = cluster.run(&["ls", &format!("job:{job}")]);
-    assert!(listed.stderr.starts_with("note: the job is "), "{listed:?}");
+    assert!(listed.stderr.starts_with("note: [incomplete]"), "{listed:?}");
     let early = cluster.run(&["cat", &format!("job:{job}/1/stdout")]);
     assert_eq!(early.exit, 1, "{early:?}");
     assert!(early.stderr.contains("its outputs are available when it has finished"), "{early:?}");
@@ -291,8 +291,8 @@ fn outputs_of_an_unfinished_job_are_reported_as_incomplete() {
 fn a_likely_mistake_gets_a_note_but_the_job_is_accepted() {
     let cluster = Cluster::start(IDLE);
     for (arguments, said) in [
-        (&["--", "echo", "a {line}"][..], "note: {line} is not replaced"),
-        (&["--cpus", "2", "--", "true"], "note: the cluster has no worker"),
+        (&["--", "echo", "a {line}"][..], "note: [unfilled_placeholder]"),
+        (&["--cpus", "2", "--", "true"], "note: [too_few_nodes]"),
         (&["--cpus", "0.5", "--", "true"], ""),
     ] {
         let found = cluster.run(&[&["submit"], arguments].concat());

@@ -103,7 +103,7 @@ fn the_only_running_cluster_is_found_and_stops_without_its_folder() {
         "{start}; cd b; {stop}; remuda jobs;\
          remuda dev status --dir ../a/.remuda --json >../before; rm -rf ../a/.remuda || true; remuda dev stop --dir ../a/.remuda"
     );
-    cluster.says(&script, 0, "note: the cluster of ");
+    cluster.says(&script, 0, "[chosen_cluster]");
     let before = std::fs::read_to_string(cluster.place().join("before")).unwrap();
     let before: Vec<serde_json::Value> = serde_json::from_str(&before).unwrap();
     let pids: Vec<u64> = before.iter().filter_map(|it| it["pid"].as_u64()).collect();
