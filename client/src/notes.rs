@@ -7,7 +7,7 @@ mod stored;
 pub use self::catalogue::{CATALOGUE, CatalogueEntry, Code, RunReason};
 pub use self::kind::NoteKind;
 pub use self::stored::write_notice;
-pub(crate) use self::stored::{hide_dropped_files, last_notices, read_notice};
+pub(crate) use self::stored::{last_notices, notices_among, read_notice};
 
 /// Notes in the order in which they arose.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -29,7 +29,12 @@ pub const MAGIC: [u8; 8] = *b"RmdSegm\x01";
 /// outputs of a task that has too many to list. No other output is below `stdout`.
 pub const TREE_OUTPUT: &[u8] = b"stdout/outputs";
 
-/// The beginning of each line that a worker appends to the standard error of a task.
+/// The name of the packed output that has a worker's notices on a done task, one in each line. Readers of
+/// the task's files do not see it.
+pub const NOTICES_OUTPUT: &[u8] = b".remuda-notices";
+
+/// The beginning of each line by which a worker says in a task's standard error why it is not done.
+/// Workers up to 0.5.0 have stored their notices in such lines too.
 pub const NOTICE_PREFIX: &str = "remuda: ";
 
 /// The notice of a task whose program was not that of

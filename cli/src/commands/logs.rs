@@ -55,6 +55,7 @@ pub(crate) fn run(flags: &Logs) -> Result<(), Failure> {
     if flags.failed {
         return show_failed(client, &whole, task, &mut printer);
     }
+    let tasks = task.map_or(0..job.task_count, |task| task.0..task.0 + 1);
     match task.or((job.task_count == 1).then_some(TaskIndex(0))) {
         Some(task) if flags.attempts => show_attempts(client, &whole, task, &mut printer),
         None if flags.attempts => Err(Failure::usage("--attempts shows one task")
@@ -63,7 +64,13 @@ pub(crate) fn run(flags: &Logs) -> Result<(), Failure> {
         Some(task) => show_task(client, &whole, task, &mut printer),
         None if flags.follow => follow_job(client, &whole, &mut printer),
         None => show_job(client, &whole, &mut printer),
+    }?;
+    if flags.stdout {
+        return Ok(());
     }
+    let whole = if flags.follow { handle.whole()? } else { whole };
+    let tell = |task, code, text: &str| note(code, &format!("task {task}: {text}"));
+    client.visit_notices(&whole, tasks, tell).or_fail()
 }
 
 /// Parses `JOB` or `JOB/TASK`. A job with a slash in its name must be selected by UUID.

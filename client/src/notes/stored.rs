@@ -1,17 +1,17 @@
-//! Writes and reads a notice as a worker appends it to a task's standard error: `TEXT [CODE]`.
+//! Writes and reads a notice as a worker stores it: `TEXT [CODE]`.
 
 use std::borrow::Cow;
 
 use proto::segment::CHANGED_PROGRAM;
-use proto::segment::{NOTICE_PREFIX, Output, OutputContent};
-use proto::status::OutputKind;
+use proto::segment::{NOTICE_PREFIX, NOTICES_OUTPUT, Output, OutputContent};
 
+use super::Notes;
 use super::catalogue::Code;
 
 #[must_use]
 pub fn write_notice(code: Code, text: &str) -> String {
     match code {
-        // Clients of 0.5.0 and stored results have exactly this line.
+        // Stored results have exactly this line.
         Code::ChangedProgram => text.to_owned(),
         _ => format!("{text} [{}]", code.name()),
     }
@@ -29,30 +29,24 @@ pub(crate) fn read_notice(line: &str) -> (Code, &str) {
     (Code::Other, line)
 }
 
-/// Returns the notices at the end of a standard error, the last one first.
+/// Returns the notices that a worker up to 0.5.0 has put at the end of a standard error, the last one first.
 pub(crate) fn last_notices(stderr: &[u8]) -> impl Iterator<Item = Cow<'_, str>> {
     let lines = stderr.trim_ascii_end().rsplit(|byte| *byte == b'\n');
     lines.map_while(|line| line.strip_prefix(NOTICE_PREFIX.as_bytes())).map(String::from_utf8_lossy)
 }
 
-/// Removes the notice of dropped files from a task's short standard error. Working scripts of earlier
-/// releases get that notice, and may read all files of a job.
-pub(crate) fn hide_dropped_files(outputs: &mut Vec<Output>) {
-    let is_notice = |line: &[u8]| {
-        line.trim_ascii_end()
-            .strip_prefix(NOTICE_PREFIX.as_bytes())
-            .is_some_and(|text| read_notice(&String::from_utf8_lossy(text)).0 == Code::DroppedFiles)
-    };
-    outputs.retain_mut(|output| {
-        let Output { kind: OutputKind::Stderr, content: OutputContent::Packed(text), .. } = output
-        else {
-            return true;
-        };
-        let last = text.split_inclusive(|byte| *byte == b'\n').next_back();
-        let Some(notice) = last.filter(|line| is_notice(line)) else { return true };
-        text.truncate(text.len() - notice.len());
-        !text.is_empty()
-    });
+/// Returns the notices that are stored beside a task's outputs.
+pub(crate) fn notices_among(outputs: &[Output]) -> Notes {
+    let mut notes = Notes::default();
+    if let Some(OutputContent::Packed(lines)) =
+        outputs.iter().find(|output| output.name == NOTICES_OUTPUT).map(|output| &output.content)
+    {
+        for line in String::from_utf8_lossy(lines).lines() {
+            let (code, text) = read_notice(line);
+            notes.push(code, [text.to_owned()]);
+        }
+    }
+    notes
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Selects the outputs of a task by their path.
 
-use proto::segment::{Output, OutputContent, OutputRef, Section, TaskOutputs};
+use proto::segment::{NOTICES_OUTPUT, Output, OutputContent, OutputRef, Section, TaskOutputs};
 use proto::status::OutputKind;
 
 /// Returns the path of an output within its task: the file name, or the name of the stream.
@@ -85,12 +85,16 @@ pub(crate) fn accepted(section: &Section<'_>, counts: impl Fn(u64) -> bool) -> V
 
 /// Returns the outputs of all tasks in these sections, whether or not the masters accepted them.
 pub(crate) fn all_outputs(sections: &[Section<'_>]) -> Vec<TaskOutputs> {
-    as_written(sections.iter().flat_map(|it| accepted(it, |_| true)).collect())
+    as_written(all_with_notices(sections))
 }
 
-/// Returns stored outputs as their readers see them.
+pub(crate) fn all_with_notices(sections: &[Section<'_>]) -> Vec<TaskOutputs> {
+    sections.iter().flat_map(|it| accepted(it, |_| true)).collect()
+}
+
+/// Returns stored outputs without the workers' notices.
 pub(crate) fn as_written(mut tasks: Vec<TaskOutputs>) -> Vec<TaskOutputs> {
-    tasks.iter_mut().for_each(|task| crate::notes::hide_dropped_files(&mut task.outputs));
+    tasks.iter_mut().for_each(|task| task.outputs.retain(|it| it.name != NOTICES_OUTPUT));
     tasks.retain(|task| !task.outputs.is_empty());
     tasks
 }

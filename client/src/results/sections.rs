@@ -183,9 +183,9 @@ impl JobSection {
         Ok(found)
     }
 
-    /// Returns each of [`JobSection::entries`] with its outputs.
+    /// Returns each of [`JobSection::entries`] with its outputs and notices.
     pub fn entries_with_outputs(&self) -> Result<Vec<(AccountingEntry, Vec<Output>)>, ClientError> {
-        let mut outputs = self.outputs()?.into_iter().peekable();
+        let mut outputs = self.outputs_with_notices()?.into_iter().peekable();
         let with_outputs = |entry: AccountingEntry| {
             let own = outputs.next_if(|it| it.task_index == { entry.task_index });
             (entry, own.map(|it| it.outputs).unwrap_or_default())

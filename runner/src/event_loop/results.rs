@@ -37,6 +37,13 @@ impl EventLoop<'_> {
             cluster.client().expand(&mut outputs).or_fail()?;
             let position = first_position + task;
             let outcome = outcomes.of(task)?;
+            if let Some(notices) = arrival.notices.get(&task) {
+                self.progress.hide();
+                let label = shown(&self.entries[&position].label);
+                for (code, text) in notices.coded() {
+                    terminal::output::note(code, &format!("{label:?}: {text}"));
+                }
+            }
             let is_done = self.judge(position, &outcome, &mut outputs)?;
             outputs.retain(|output| STREAMS.contains(&output.kind));
             self.hold(position, outputs, is_done)?;

@@ -176,7 +176,7 @@ fn a_notice_is_printed_and_outlasts_its_temporary_step() {
         flow; grep -c 'kept.*left running' said
         until test $(remuda status --file f.toml 2>&- | grep -c dropped) = 2; do sleep 0.2; done
         flow; named <said; for command in status wait get; do remuda $command --file f.toml 2>&1 | named; done"#,
-        &format!("1\n{}", "kept: in its source first\n".repeat(4)),
+        &format!("1\n{}", "[killed_processes] kept: in its source first\n".repeat(4)),
     );
 }
 

@@ -8,7 +8,7 @@ use crate::source::{has_word, tree};
 
 const INTRODUCTION: &str = "# Notes, notices and reasons
 
-A *note* is a remark of a command. A *notice* is a worker's remark on a task, which is stored at the end of its standard error.
+A *note* is a remark of a command. A *notice* is a worker's remark on a task, which is stored beside its outputs.
 Sentences may change between releases, and codes do not.
 
 `REMUDA_SILENCE=reused,sending` keeps commands and Python from printing notes and notices with these codes. Errors, questions, JSON and
@@ -19,7 +19,6 @@ the pages of a job stay as they are. Unknown codes are ignored.
 | a command's standard error | in brackets after `note:` |
 | `submit --dry-run --json`, and a submission over HTTP | in `note_codes` |
 | Python | `RemudaWarning.code` |
-| a task's standard error | in brackets at the end of the line, except for `changed_program` |
 ";
 
 fn table_head(title: &str) -> String {

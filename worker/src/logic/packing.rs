@@ -25,7 +25,7 @@ use proto::digest::Digest;
 use proto::ids::{FileId, JobId};
 use proto::limits::SEGMENT_BYTES;
 use proto::segment::{
-    self, AccountingEntry, MAGIC, NOTICE_PREFIX, NewSection, Output, OutputContent, SegmentSection,
+    self, AccountingEntry, MAGIC, NOTICE_PREFIX, NOTICES_OUTPUT, NewSection, Output, OutputContent, SegmentSection,
     TAIL_BYTES, TaskOutputs,
 };
 use proto::status::{BlockKind, Cause, OutputKind, TaskState};
@@ -84,8 +84,29 @@ fn lost(outcome: Outcome, cause: Cause) -> Outcome {
     Outcome { state: TaskState::Lost, cause, exit_code: 0, segment: FileId(0), ..outcome }
 }
 
+/// The room for the notices of one task.
+pub(crate) const NOTICES_BYTES: usize = 16 << 10;
+
+/// Packs as many notices as have room.
+pub(crate) fn notices_output(notices: &[String]) -> Output {
+    let mut lines = String::new();
+    for notice in notices {
+        if lines.len() + notice.len() < NOTICES_BYTES {
+            lines += &notice.replace(char::is_control, " ");
+            lines.push('\n');
+        }
+    }
+    Output {
+        kind: OutputKind::File,
+        name: NOTICES_OUTPUT.to_vec(),
+        mode: 0o644,
+        is_cut: false,
+        content: OutputContent::Packed(lines.into_bytes()),
+    }
+}
+
 /// Appends a line to the standard error among some packed outputs.
-pub(crate) fn add_notice(outputs: &mut Vec<Output>, notice: &str) {
+pub(crate) fn add_reason(outputs: &mut Vec<Output>, reason: &str) {
     let kind = OutputKind::Stderr;
     let mut text = match outputs.extract_if(.., |output| output.kind == kind).next() {
         Some(Output { content: OutputContent::Packed(text), .. }) => text,
@@ -94,7 +115,7 @@ pub(crate) fn add_notice(outputs: &mut Vec<Output>, notice: &str) {
     if text.last().is_some_and(|last| *last != b'\n') {
         text.push(b'\n');
     }
-    text.extend(format!("{NOTICE_PREFIX}{notice}\n").bytes());
+    text.extend(format!("{NOTICE_PREFIX}{reason}\n").bytes());
     // The streams come first.
     let at = outputs.partition_point(|output| output.name.is_empty());
     let content = OutputContent::Packed(text);
@@ -187,7 +208,7 @@ impl OutputPacker {
         let dropped = self.uploading.extract_if(.., |_, written| is_selected(&written.outcome));
         for (_, mut written) in Vec::from_iter(dropped) {
             written.outputs.retain(|output| matches!(output.content, OutputContent::Packed(_)));
-            add_notice(&mut written.outputs, NOT_KEPT);
+            add_reason(&mut written.outputs, NOT_KEPT);
             self.add(Written { outcome: lost(written.outcome, Cause::Cancelled), ..written });
         }
     }

@@ -37,7 +37,7 @@ use super::software::Wish;
 use super::stage::{Stage, folder_in_place};
 use super::task::{RemainingTasks, Task};
 use crate::logic::TaskEnd;
-use crate::logic::packing::add_notice;
+use crate::logic::packing::add_reason;
 use crate::logic::verdict::Circumstances;
 
 /// The slot that runs some calls.
@@ -105,7 +105,7 @@ pub(super) fn execute(
     let ending = ending.unwrap_or_else(|error| {
         let Conclusion { mut ending, notes } =
             conclude(context, task, Err(error), Circumstances::default(), cancel);
-        notes.iter().for_each(|note| add_notice(&mut ending.outputs, note));
+        notes.iter().for_each(|note| add_reason(&mut ending.outputs, note));
         ending
     });
     run.finish(ending)

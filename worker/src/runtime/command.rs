@@ -196,7 +196,7 @@ impl CommandRuntime {
             // The task may have removed the file itself.
             tracing::debug!(%error, "cannot remove a task's pid file");
         }
-        notes.coded().for_each(|(code, text)| explain(folder, &write_notice(code, text)));
+        notes.coded().for_each(|(code, text)| folder.explain(&write_notice(code, text)));
         // The worker's own searches of the folder would count too.
         stage.sources.mirror.as_ref().map(Mirror::listed);
         if matches!(ended.end, End::Failed { .. }) {
@@ -219,17 +219,16 @@ impl CommandRuntime {
         Ok(ended)
     }
 
-    /// Appends a message about the process limit to the task's standard error.
     fn explain_process_limit(&self, folder: &mut TaskFolder) {
         let Some(limit) = self.context.spawner.cgroups().pids_cgroups().limit() else { return };
         let reason = format!(
             "the task started more than {limit} processes and threads, the most that its worker \
              lets one have at a time (task_processes)"
         );
-        explain(folder, &reason);
+        folder.explain(&reason);
     }
 
-    /// Judges the attempt, and adds the reasons to its standard error.
+    /// Judges the attempt, and remembers the reasons.
     fn ending_of(
         &self,
         ended: Result<Ended, RunError>,
@@ -247,18 +246,11 @@ impl CommandRuntime {
         let peak_memory_bytes = ended.as_ref().map_or(0, |ended| ended.peak_memory_bytes);
         let end = ended.map(|ended| ended.end);
         let Conclusion { ending, notes } = conclude(&self.context, task, end, around, cancel);
-        notes.iter().for_each(|note| explain(folder, note));
+        notes.iter().for_each(|note| folder.explain(note));
         if ending.cause == Cause::ProcessLimit {
             self.explain_process_limit(folder);
         }
         Ending { cpu, peak_memory_bytes, ..ending }
-    }
-}
-
-/// Appends a message to a task's standard error.
-fn explain(folder: &mut TaskFolder, reason: &str) {
-    if let Err(error) = folder.explain(reason) {
-        tracing::warn!(%error, "a task's standard error cannot be written");
     }
 }
 
@@ -350,7 +342,7 @@ impl CommandRuntime {
         listed.is_at(RunningStage::Outputs);
         if let Some(step) = stage.sources.step.as_mut().filter(|_| ending.state == TaskState::Done)
         {
-            step.take_notices().iter().for_each(|notice| explain(&mut folder, notice));
+            step.take_notices().iter().for_each(|notice| folder.explain(notice));
         }
 
         // The report of a flow's task is yet to be written into that folder.
@@ -359,6 +351,7 @@ impl CommandRuntime {
             stage.sources.private = Private::All;
         }
         let has_outputs = !matches!(trace, FolderChange::Nothing)
+            || !folder.remarks.is_empty()
             || stage.sources.has_any_pattern()
             || task.spec.options.start == Start::Workdir;
         // A task that goes back to the queue has no outcome that could name them.

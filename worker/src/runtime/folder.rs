@@ -54,10 +54,8 @@ pub(super) struct TaskFolder {
     stderr_state: Stream,
     /// True if even a long standard error is kept whole.
     pub(super) keeps_whole_stderr: bool,
-    /// What the worker has added to the standard error.
-    pub(super) notices: Vec<String>,
-    /// A notice for which the disk had no room.
-    pub(super) unwritten_notice: Option<String>,
+    /// What the worker has to say of the task: its notices if it is done, and otherwise why it is not.
+    pub(super) remarks: Vec<String>,
     /// True if a stream is stored as a file. The next task must not write into that.
     pub(super) has_given_stream: bool,
     /// True if the task may save checkpoints. The folder then serves no other task.
@@ -123,8 +121,7 @@ impl TaskFolder {
             stdout_state: Stream::default(),
             stderr_state: Stream::default(),
             keeps_whole_stderr: false,
-            notices: Vec::new(),
-            unwritten_notice: None,
+            remarks: Vec::new(),
             has_given_stream: false,
             has_checkpoints: false,
             step_inputs: Arc::default(),
@@ -246,8 +243,14 @@ impl TaskFolder {
         &self.short_temporary
     }
 
-    /// Appends a message from Remuda to the task's standard error.
-    pub(super) fn explain(&mut self, reason: &str) -> io::Result<()> {
+    /// Remembers a remark on the task, until its streams are collected.
+    pub(super) fn explain(&mut self, remark: &str) {
+        let mut masked = remark.as_bytes().to_vec();
+        self.secrets.mask(&mut masked);
+        self.remarks.push(String::from_utf8_lossy(&masked).into_owned());
+    }
+
+    pub(super) fn append_to_stderr(&self, reason: &str) -> io::Result<()> {
         let mut options = OpenOptions::new();
         options.read(true).append(true).create(true);
         let mut file =
@@ -257,7 +260,6 @@ impl TaskFolder {
             file.read_at(&mut last, at)?;
         }
         let start = if last == [b'\n'] { "" } else { "\n" };
-        self.notices.push(reason.to_owned());
         file.write_all(format!("{start}{NOTICE_PREFIX}{reason}\n").as_bytes())
     }
 
@@ -284,7 +286,7 @@ impl TaskFolder {
         ];
         self.stderr_state.mask(&stderr, &self.secrets)?;
         if self.stdout_state.mask(&stdout, &self.secrets)? {
-            self.explain(&write_notice(Code::MaskedSecret, MASKED))?;
+            self.explain(&write_notice(Code::MaskedSecret, MASKED));
         }
         Ok(are_cut)
     }
@@ -311,8 +313,7 @@ impl TaskFolder {
     pub(super) fn forget_cuts(&mut self) {
         self.stdout_state = Stream::default();
         self.stderr_state = Stream::default();
-        self.notices.clear();
-        self.unwritten_notice = None;
+        self.remarks.clear();
     }
 
     /// Returns how the task changed the folder. Assumes a change if a process of the task may

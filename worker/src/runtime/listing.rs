@@ -225,7 +225,7 @@ impl<'a> Listing<'a> {
             let has_namesake =
                 listing.listed.iter().any(|output| output.name == flow::REPORT_OUTPUT.as_bytes());
             let oddities = listing.notes.iter().map(|text| write_notice(Code::OddOutput, text));
-            let mut report = step.report_with(folder.notices.iter().cloned().chain(oddities));
+            let mut report = step.report_with(folder.remarks.iter().cloned().chain(oddities));
             report.times = std::mem::take(&mut listing.times);
             if report != flow::Report::default() || has_namesake {
                 listing.add_report(flow::REPORT_OUTPUT, &flow::encode(&report), folder)?;
@@ -552,6 +552,7 @@ impl<'a> Listing<'a> {
     /// Appends `.1`, `.2` and so on to names that a stream or an earlier output already has, and sorts them.
     fn separate_names(&mut self) {
         let mut files: BTreeSet<Vec<u8>> = STREAMS.map(<[u8]>::to_vec).into();
+        files.insert(proto::segment::NOTICES_OUTPUT.to_vec());
         let mut folders = BTreeSet::new();
         for Listed { name, kind, .. } in &mut self.listed {
             let mut free = Vec::new();

@@ -16,7 +16,7 @@ use node::descriptors::path_of;
 use node::display::format_bytes;
 use proto::description::RESULT_OUTPUT;
 use proto::limits::{OUTPUTS_PER_TASK, PACKED_OUTPUT_BYTES, PACKED_TASK_BYTES};
-use proto::segment::{NOTICE_PREFIX, Output, OutputContent, OutputEntry, TREE_OUTPUT};
+use proto::segment::{NOTICES_OUTPUT, Output, OutputContent, OutputEntry};
 use proto::status::{Cause, OutputKind, TaskState};
 use rustix::fs::{FileType, fstat};
 
@@ -32,15 +32,15 @@ use super::passed_streams::PassedStreams;
 use super::stamp::Stamp;
 use super::task::{Ending, Task};
 use crate::inputs::Inputs;
-use crate::logic::packing::add_notice;
+use crate::logic::packing::{NOTICES_BYTES, add_reason, notices_output};
 use crate::logic::patience::Patience;
 use crate::spawn::TaskUser;
 
 /// The maximum number of notes about one task's outputs. A final note counts the rest.
 const NOTES: usize = 20;
 
-/// The bytes available for names and contents, after the entries for the streams and a tree.
-const SPACE: usize = PACKED_TASK_BYTES - 4 * (size_of::<OutputEntry>() + TREE_OUTPUT.len());
+/// The bytes available for names and contents, after the notices and the entries for the streams and a tree.
+const SPACE: usize = PACKED_TASK_BYTES - NOTICES_BYTES - 5 * (size_of::<OutputEntry>() + NOTICES_OUTPUT.len());
 
 /// The sizes up to which a cancelled attempt tries to keep its files, if not all have room.
 const SMALLER_FILES: [u64; 2] = [64 << 20, PACKED_OUTPUT_BYTES as u64];
@@ -74,7 +74,7 @@ pub(super) fn gather(
     };
     let is_stopped = ending.cause == Cause::Cancelled && !task.spec.options.is_transfer;
     if is_stopped && has_files(folder, sources, &cancel.only_killing()) {
-        let _ = folder.explain("the files of this attempt are not kept: its worker has stopped");
+        folder.explain("the files of this attempt are not kept: its worker has stopped");
     }
     match (ending.state, ending.cause) {
         // A task that could not start has the reason on standard error.
@@ -108,7 +108,7 @@ pub(super) fn gather(
         let mut ending = Ending { outputs: gathering.outputs, ..ending };
         if has_loss {
             ending = incomplete(ending);
-        } else if is_done && !folder.notices.is_empty() {
+        } else if is_done && !folder.remarks.is_empty() {
             ending.has_notice = true;
         }
         context.uploads.deliver(ending, gathering.delivery, folder.path(), cancel)
@@ -120,8 +120,7 @@ pub(super) fn gather(
             gather(cancelled, folder, sources, context, task, cancel)
         }
         Err(OutputError::Task(why)) => {
-            // The task may have replaced its standard error file.
-            let _ = folder.explain(&why);
+            folder.explain(&why);
             with_streams(incomplete(ending), folder)
         }
         // Collecting needs room too, and another attempt would fill the disk again.
@@ -165,7 +164,7 @@ pub(super) fn of_cancelled(
             Some(bytes) => size_limit = Some(SizeLimit { bytes, why, is_exceeded: false }),
             // The task may have replaced its standard error file.
             None => {
-                _ = folder.explain(&format!("files of this cancelled attempt are not kept: {why}"))
+                folder.explain(&format!("files of this cancelled attempt are not kept: {why}"))
             }
         }
     }
@@ -178,7 +177,7 @@ fn streams(
     cancel: &Cancel,
 ) -> Result<Delivered, OutputError> {
     let mut gathering = Gathering::new(delivery, cancel, folder.user());
-    gathering.begin_streams(folder)?;
+    gathering.begin_streams(folder, false)?;
     gathering.try_once()
 }
 
@@ -297,12 +296,8 @@ impl<'a> Gathering<'a> {
         } else {
             notes.extend(oddities.iter().map(|text| write_notice(Code::OddOutput, text)));
         }
-        for note in notes {
-            if let Err(error) = folder.explain(&note) {
-                tracing::debug!(note, %error, "a task's standard error cannot be written");
-            }
-        }
-        let has_all_streams = self.begin_streams(folder)?;
+        notes.iter().for_each(|note| folder.explain(note));
+        let has_all_streams = self.begin_streams(folder, is_done && !listing.has_loss)?;
         self.outputs.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(listing.has_loss || !has_all_streams)
     }
@@ -387,13 +382,22 @@ impl<'a> Gathering<'a> {
     }
 
     /// Starts to collect the streams. Returns false if the task replaced one with something else.
-    fn begin_streams(&mut self, folder: &mut TaskFolder) -> Result<bool, OutputError> {
+    ///
+    /// The streams of a done task are what it has written, so the remarks on it are stored beside them.
+    fn begin_streams(&mut self, folder: &mut TaskFolder, is_done: bool) -> Result<bool, OutputError> {
         let was_cut = folder.join_streams()?;
         let Ok(root) = open_root(folder.path()).map(Arc::new) else { return Ok(false) };
         let mut has_all = true;
+        let mut unwritten = Vec::new();
         let is_private = self.private == Private::All;
         let kinds = [OutputKind::Stdout, OutputKind::Stderr];
         for ((kind, name), is_cut) in kinds.into_iter().zip(STREAMS).zip(was_cut) {
+            if kind == OutputKind::Stderr && !(is_done && has_all) {
+                let mut reasons = std::mem::take(&mut folder.remarks);
+                // The disk may be full, or the task has replaced the file.
+                reasons.retain(|reason| folder.append_to_stderr(reason).is_err());
+                unwritten = reasons;
+            }
             if let Some(passed) = self.passed_streams.filter(|_| !is_cut)
                 && let path = folder.path().join(OsStr::from_bytes(name))
                 && let Some(output) = passed.pass(&path, kind, self.delivery.attempt)
@@ -424,12 +428,14 @@ impl<'a> Gathering<'a> {
                 Err(other) => return Err(other),
             }
         }
+        if !folder.remarks.is_empty() {
+            self.outputs.push(notices_output(&folder.remarks));
+        }
         // A standard error that has a block of the disk mostly has room in it too.
-        if let Some(notice) = &folder.unwritten_notice
-            && notice.len() + NOTICE_PREFIX.len() < self.space
+        if let Some(reason) = unwritten.first().filter(|reason| reason.len() < NOTICES_BYTES)
             && self.outputs.iter().all(|output| output.kind != OutputKind::Stderr)
         {
-            add_notice(&mut self.outputs, notice);
+            add_reason(&mut self.outputs, reason);
         }
         Ok(has_all)
     }

@@ -215,7 +215,7 @@ impl<'a> Supervision<'a> {
                         self.has_outgrown_disk = true;
                     }
                     if is_cut_short && exit_code == 0 {
-                        folder.explain(&write_notice(Code::KilledProcesses, CUT_SHORT))?;
+                        folder.explain(&write_notice(Code::KilledProcesses, CUT_SHORT));
                     }
                     self.measure(None);
                     let peak_memory_bytes = peak_memory_bytes.max(self.memory.peak_bytes);
@@ -275,8 +275,7 @@ impl<'a> Supervision<'a> {
         if options.mirrored.is_some() || options.step_plan.is_some() {
             return End::Failed { exit_code: 0, cause: Cause::DiskFull };
         }
-        let notice = write_notice(Code::FullDisk, MET_FULL_DISK);
-        folder.unwritten_notice = folder.explain(&notice).is_err().then_some(notice);
+        folder.explain(&write_notice(Code::FullDisk, MET_FULL_DISK));
         end
     }
 

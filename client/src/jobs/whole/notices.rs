@@ -1,6 +1,6 @@
 //! Collects what workers have said about the tasks of a whole job.
 //!
-//! A worker appends its notices to a task's standard error, and marks the outcome. The masters count
+//! A worker stores its notices beside a task's outputs, and marks the outcome. The masters count
 //! the marked tasks, so a job without notices costs no reading.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use super::old_workers::Doubt;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
-use crate::notes::{Code, Notes, last_notices, read_notice};
+use crate::notes::{Code, Notes, last_notices, notices_among, read_notice};
 use crate::results::outputs::output_length;
 
 /// The number of different notices that are shown.
@@ -125,11 +125,36 @@ impl Client {
     }
 
     pub(crate) fn notice_codes(&self, outputs: &[Output]) -> Result<Vec<Code>, ClientError> {
-        let Some(stderr) = stderr_among(outputs) else { return Ok(Vec::new()) };
-        Ok(self.notices_in(stderr)?.into_iter().map(|notice| notice.code).collect())
+        Ok(self.notices_in(outputs)?.into_iter().map(|notice| notice.code).collect())
     }
 
-    fn notices_in(&self, stderr: &Output) -> Result<Vec<Notice>, ClientError> {
+    /// Calls `visit` with each notice that is stored beside the outputs of these tasks.
+    pub fn visit_notices(
+        &self,
+        whole: &Lineage,
+        tasks: Range<u64>,
+        mut visit: impl FnMut(u64, Code, &str),
+    ) -> Result<(), ClientError> {
+        if whole.counted_parts().all(|(_, part)| part.entry.noticed_count == 0) {
+            return Ok(());
+        }
+        let mut sections = self.sections_in(whole, &[tasks]);
+        while let Some(section) = sections.next_section()? {
+            for task in section.outputs_with_notices()? {
+                for (code, text) in notices_among(&task.outputs).coded() {
+                    visit(task.task_index, code, &plain(text.as_bytes()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn notices_in(&self, outputs: &[Output]) -> Result<Vec<Notice>, ClientError> {
+        let beside = notices_among(outputs);
+        let Some(stderr) = stderr_among(outputs).filter(|_| beside.texts().is_empty()) else {
+            let notice = |(code, text): (Code, &str)| Notice { text: plain(text.as_bytes()), code };
+            return Ok(beside.coded().map(notice).collect());
+        };
         let start = output_length(stderr).saturating_sub(END_BYTES);
         let end = self.read_output_piece(stderr, start)?;
         let notices = last_notices(&end).map(|line| {
@@ -180,13 +205,15 @@ impl Client {
             && let Some(section) = sections.next_section()?
         {
             for task in section.outputs_with_notices()? {
-                let stderr = stderr_among(&task.outputs);
-                let Some(stderr) = stderr.filter(|_| byte_count < READ_BYTES) else { continue };
-                for notice in self.notices_in(stderr)? {
+                if byte_count >= READ_BYTES {
+                    break;
+                }
+                for notice in self.notices_in(&task.outputs)? {
                     found.entry(notice).or_default().insert(task.task_index);
                 }
                 read_count += 1;
-                byte_count += output_length(stderr).min(BLOCK_BYTES as u64);
+                let stderr_bytes = stderr_among(&task.outputs).map_or(0, output_length);
+                byte_count += stderr_bytes.min(BLOCK_BYTES as u64);
             }
             byte_count += section.byte_count();
         }

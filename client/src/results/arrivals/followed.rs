@@ -17,7 +17,8 @@ use crate::connection::reply::unreadable;
 use crate::error::ClientError;
 use crate::jobs::watch::{Interest, ranges_of, watched};
 use crate::logic::answers::{SegmentTasks, read_job};
-use crate::results::output_paths::all_outputs;
+use crate::notes::{Notes, notices_among};
+use crate::results::output_paths::{all_with_notices, as_written};
 use crate::results::segment_map::{SegmentCache, SegmentMap};
 
 /// The maximum number of tasks in an [`Arrival`].
@@ -137,21 +138,23 @@ impl Followed {
             let Some(open) = open.filter(|_| self.has_ended) else { return Ok(None) };
             let tasks = open.start..open.end.min(self.latest_end(open.start));
             self.open.remove(tasks.clone());
-            return Ok(Some(Arrival { job, tasks, outputs: Vec::new() }));
+            return Ok(Some(Arrival { job, tasks, outputs: Vec::new(), notices: BTreeMap::new() }));
         };
         if !self.segments.has(segment, start) {
             let next = self.found.iter().take_while(|(start, _)| is_next(**start));
             self.segments.fetch_ahead(client, next.map(|(_, (_, segment))| *segment));
         }
         let latest_end = self.latest_end(start);
-        let (outputs, part_end) = self.segments.load(client, segment, start, all_outputs)?;
+        let (outputs, part_end) = self.segments.load(client, segment, start, all_with_notices)?;
         let tasks = start..end.min(part_end).min(latest_end);
         let at = |task| outputs.partition_point(|it| it.task_index < task);
         let places = at(tasks.start)..at(tasks.end);
         // Each task is read once.
         let take =
             |it: &mut TaskOutputs| TaskOutputs { outputs: std::mem::take(&mut it.outputs), ..*it };
-        let outputs = outputs[places].iter_mut().map(take).collect();
+        let outputs = Vec::from_iter(outputs[places].iter_mut().map(take));
+        let notices = outputs.iter().map(|it| (it.task_index, notices_among(&it.outputs)));
+        let notices = notices.filter(|(_, notes)| !notes.texts().is_empty()).collect();
         self.found.remove(&start);
         let count = self.run_counts.entry(segment).or_insert(1);
         if tasks.end < end {
@@ -165,7 +168,7 @@ impl Followed {
         } else {
             self.segments.release(segment, tasks.end);
         }
-        Ok(Some(Arrival { job, tasks, outputs }))
+        Ok(Some(Arrival { job, tasks, outputs: as_written(outputs), notices }))
     }
 }
 
@@ -177,4 +180,6 @@ pub struct Arrival {
     pub tasks: Range<u64>,
     /// The outputs of the tasks that have any. See [`Client::outcomes`] for how each task ended.
     pub outputs: Vec<TaskOutputs>,
+    /// The workers' notices, by task.
+    pub notices: BTreeMap<u64, Notes>,
 }

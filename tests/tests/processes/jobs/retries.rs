@@ -169,8 +169,23 @@ fn old_files_are_named_and_can_be_left_out() {
 #[test]
 fn a_notice_reaches_the_user_once_with_its_number_of_tasks() {
     Cluster::small().prints(
-        "(submit --array 0-4 --output {index}.bam -- touch 0.bam 3.bam; remuda report last) 2>&1 | grep matches",
-        &"note: 3 tasks, such as task 1: nothing in the working folder matches --output {index}.bam\n".repeat(2),
+        "(submit --array 0-4 --output {index}.bam -- touch 0.bam 3.bam; remuda report last) 2>&1 | grep -o '3 tasks.*'",
+        &"3 tasks, such as task 1: nothing in the working folder matches --output {index}.bam\n".repeat(2),
+    );
+}
+
+#[test]
+fn a_notice_is_no_part_of_the_streams_or_files_of_a_done_task() {
+    Cluster::small().prints(
+        r#"submit --name a --array 0-1 --output none --reuse=rows -- sh -c 'printf own >&2'
+           submit --input a=job:a -- sh -c 'cat {input:a}/0/stderr; echo; ls -A {input:a}/0/'; remuda logs last --stdout
+           remuda get job:a/0 got; ls -A got; remuda logs a/1 2>&1 | grep -o 'own\|.unmatched_output. task 1'
+           submit --name a --array 0-2 --output none --reuse=rows -- sh -c 'printf own >&2'
+           remuda logs a 2>&1 | grep -c unmatched_output
+           submit --output '.remuda*' -- sh -c 'echo mine >.remuda-notices'; remuda cat job:last/0/.remuda-notices.1
+           top=$PWD; mkdir project; cd project
+           remuda run --cluster $top/.remuda 'sleep 600 & echo {}' ::: item 2>&1 | grep -o '.killed_processes. "item"'"#,
+        "own\nstderr\nstderr\nown\n[unmatched_output] task 1\n3\nmine\n[killed_processes] \"item\"\n",
     );
 }
 

@@ -141,11 +141,11 @@ fn outputs_are_truncated_stored_separately_or_skipped_with_a_note() {
     let OutputContent::File { file, length } = of(1)[0].content else { panic!("it is packed") };
     assert_eq!(length, (200 << 20) + 1);
     assert_eq!(client.get_range(file, length - 3..length).unwrap(), b"\0\0x");
-    let reason = "remuda: the output pipe is a pipe and was left out [odd_output]\n";
-    assert_eq!(client.read_output(&of(2)[0]).unwrap(), reason.as_bytes());
+    assert_eq!(of(2), []);
     let stderr = of(3).remove(0);
     let bytes = client.read_output(&stderr).unwrap();
-    assert!(stderr.is_cut && bytes.len() < 17 << 20 && bytes.ends_with(reason.as_bytes()));
+    assert!(stderr.is_cut && bytes.len() < 17 << 20);
+    assert_eq!(client.coded_notices(&client.whole(job).unwrap()).unwrap().code_names(), ["odd_output"]);
 }
 
 #[test]

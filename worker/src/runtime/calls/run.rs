@@ -27,7 +27,7 @@ use super::wire::{self, Batch, Report, Usage};
 use crate::disk_space::FoundCache;
 use crate::inputs::InputError;
 use crate::inputs::placeholders::origin;
-use crate::logic::packing::add_notice;
+use crate::logic::packing::notices_output;
 use crate::logic::verdict::{Circumstances, Disk, End};
 use crate::logic::{AttemptId, RunningStage, TaskEnd};
 use crate::running::{RunningGuard, RunningTask};
@@ -385,9 +385,8 @@ impl<'a> Run<'a> {
         let Some((saver, note)) = self.saver.take() else { return false };
         let failures =
             saver.finish(self.cancel, || interpreter.is_sound(self.context, &mut self.disk));
-        // The call may have replaced the file.
         for text in note.into_iter().chain(failures.notice()) {
-            _ = interpreter.folder().explain(&write_notice(Code::Checkpoint, &text));
+            interpreter.folder().explain(&write_notice(Code::Checkpoint, &text));
         }
         failures.last_met_outage
     }
@@ -417,7 +416,7 @@ impl<'a> Run<'a> {
                     Output { kind: OutputKind::File, name, mode: 0o644, is_cut: false, content };
                 let mut ending = Ending { outputs: vec![output], ..Ending::exit(0) };
                 if let Some(notice) = self.context.contact.notice(self.context.clock, &self.task) {
-                    add_notice(&mut ending.outputs, &notice);
+                    ending.outputs.insert(0, notices_output(&[notice]));
                     ending.has_notice = true;
                 }
                 return Ok(self.ended(ending, Usage { wall: usage.wall + OVERHEAD, ..usage }));
@@ -640,8 +639,7 @@ impl<'a> Run<'a> {
         let around = Circumstances { reads, disk, save_met_outage, read_met_outage };
         let Conclusion { ending, notes } =
             conclude(self.context, &self.task, Ok(end), around, self.cancel);
-        // The call may have replaced the file.
-        notes.iter().for_each(|note| _ = interpreter.folder().explain(note));
+        notes.iter().for_each(|note| interpreter.folder().explain(note));
         ending
     }
 
@@ -713,8 +711,7 @@ impl<'a> Run<'a> {
         if cause == Cause::InputFailed {
             return Ok(self.judge(interpreter, End::Broken(cause)));
         }
-        // The disk may be full.
-        let _ = interpreter.folder().explain(&reason);
+        interpreter.folder().explain(&reason);
         let failed = End::Failed { exit_code, cause };
         let mut ending = self.gather(interpreter, failed, Private::Nothing);
         // A result may be half written.

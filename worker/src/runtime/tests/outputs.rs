@@ -22,6 +22,10 @@ fn stderr(end: &TaskEnd) -> String {
     kept.filter(|(kind, ..)| *kind == OutputKind::Stderr).map(|(.., text)| text).collect()
 }
 
+fn notices(end: &TaskEnd) -> String {
+    kept(end).into_iter().filter(|it| it.1 == ".remuda-notices").map(|(.., text)| text).collect()
+}
+
 fn names(end: &TaskEnd) -> Vec<String> {
     kept(end).into_iter().map(|(_, name, ..)| name).collect()
 }
@@ -69,11 +73,8 @@ fn patterns_choose_files_of_the_scratch_folder() {
     spec.description.outputs = vec!["**/*.txt".into(), "no*thing".into()];
     let end = fixture.execute(&spec, 0);
     assert_done_with_notice(&end);
-    assert_eq!(names(&end), ["", "a.txt", "b.txt", "l.txt", "own.txt", "sub/z.txt"]);
-    assert_eq!(
-        stderr(&end),
-        "remuda: nothing in the working folder matches --output no*thing [unmatched_output]\n"
-    );
+    assert_eq!(names(&end), [".remuda-notices", "a.txt", "b.txt", "l.txt", "own.txt", "sub/z.txt"]);
+    assert!(notices(&end).ends_with(" no*thing [unmatched_output]\n"));
 }
 
 #[test]
@@ -96,7 +97,8 @@ fn bad_outputs_do_not_affect_others_and_lost_ones_fail_the_task() {
         } else {
             assert_eq!(how(&end), failed, "{script}");
         }
-        assert!(stderr(&end).contains(note), "{note}: {}", stderr(&end));
+        let said = if is_done { notices(&end) } else { stderr(&end) };
+        assert!(said.contains(note), "{note}: {said}");
         assert_eq!(kept(&end)[0].3, "printed\n");
         assert!(kept(&end).iter().any(|it| it.3 == "1\n"), "{script}");
     }
@@ -130,7 +132,7 @@ fn a_task_cannot_make_the_worker_read_other_files() {
     let end = fixture.execute(&shell(&format!("ln -sf {secret} $REMUDA_OUTPUTS/a")), 0);
     let link = kept(&end).into_iter().find(|(kind, ..)| *kind == OutputKind::Link).unwrap();
     assert_eq!(link.3, secret.to_string());
-    assert!(stderr(&end).contains("stays a link"));
+    assert!(notices(&end).contains("stays a link"));
 }
 
 #[test]
