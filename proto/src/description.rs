@@ -6,6 +6,7 @@
 //! [validated](JobDescription::validate) before it is used.
 
 mod calls;
+mod carried;
 mod files;
 mod labels;
 mod noop;
@@ -25,16 +26,18 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 pub use self::calls::{Calls, PYTHON, RESULT_OUTPUT};
+pub use self::carried::{
+    DEFAULT_UMASK, GENERATION_VARIABLE, PROGRAM_VARIABLE, SCRIPTS_VARIABLE, UMASK_VARIABLE,
+};
 pub use self::files::NamedFile;
 pub use self::labels::Labels;
 pub use self::noop::{Noop, NoopOutcome};
 pub use self::options::{
-    After, CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, DEFAULT_GRACE, DEFAULT_UMASK, FOR_GET_FOLDER,
+    After, CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, DEFAULT_GRACE, FOR_GET_FOLDER,
     FOR_GET_VARIABLE, IMAGE_INPUT, IN_START_FOLDER, LAST_SAVE_TIME, LOCAL_RUN_LABEL,
     MACHINE_CREDENTIALS_VARIABLE, MIRROR_ROOT, MemorySize, NUMBERING_VARIABLE, Options,
-    PROGRAM_VARIABLE, ResultsInput, SCRIPTS_VARIABLE, SLOT_VARIABLE, STDIN_INPUT, Settings, Start,
-    THREADS_VARIABLE, TRANSFER_ENTRY, TRANSFER_TIMEOUT_VARIABLE, UMASK_VARIABLE, VARIABLES_FILE,
-    WALKS_VARIABLE, WORKDIR_INPUT, name_for_get,
+    ResultsInput, SLOT_VARIABLE, STDIN_INPUT, Settings, Start, THREADS_VARIABLE, TRANSFER_ENTRY,
+    TRANSFER_TIMEOUT_VARIABLE, VARIABLES_FILE, WALKS_VARIABLE, WORKDIR_INPUT, name_for_get,
 };
 pub use self::placeholders::{PATH_BYTES, PlaceholderValues, input_placeholder, substitute};
 pub use self::settings::FullDescription;

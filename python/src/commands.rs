@@ -135,7 +135,9 @@ impl Options {
         }
         self.in_place.as_ref().map(|folder| command.in_place_at(folder));
         if let Some(folder) = &self.workdir {
-            self.include.iter().fold(command.workdir(folder), |command, path| command.include(path));
+            self.include
+                .iter()
+                .fold(command.workdir(folder), |command, path| command.include(path));
         }
         self.image
             .as_ref()

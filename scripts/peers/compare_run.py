@@ -27,14 +27,6 @@ def seconds_of(command: str) -> float:
     return time.perf_counter() - start
 
 
-def await_no_servers() -> None:
-    deadline = time.monotonic() + 60
-    while any(pathlib.Path(os.environ["REMUDA_RUN_FOLDER"]).glob("machines/*/cluster")):
-        if time.monotonic() > deadline:
-            sys.exit("the servers of `remuda run` have not ended")
-        time.sleep(0.1)
-
-
 def report(title: str, times: dict[str, list[float]]) -> None:
     print(title)
     for name, seconds in times.items():
@@ -43,10 +35,9 @@ def report(title: str, times: dict[str, list[float]]) -> None:
 
 
 def start_times() -> dict[str, list[float]]:
-    tools = {"Remuda, the first time": "remuda run", "again": "remuda run", "parallel": PARALLEL}
+    tools = {"Remuda": "remuda run", "parallel": PARALLEL}
     times: dict[str, list[float]] = {name: [] for name in tools}
     for _ in range(ROUNDS):
-        await_no_servers()
         for name, tool in tools.items():
             times[name].append(seconds_of(f"{tool} echo ::: a"))
     return times
@@ -88,7 +79,7 @@ def new_home(program: pathlib.Path) -> Iterator[None]:
         os.chdir(home)
         # Parallel starts this shell for each task, and bash is slower.
         os.environ.update(HOME=home, PARALLEL_SHELL="/bin/sh")
-        os.environ.update(REMUDA_RUN_FOLDER=f"{home}/runs", REMUDA_RUN_IDLE="1s")
+        os.environ.update(REMUDA_RUN_FOLDER=f"{home}/runs")
         try:
             yield
         finally:

@@ -38,7 +38,9 @@ pub(crate) fn say(text: String) {
     let mut last = LAST.lock();
     match std::env::var_os("REMUDA_PROGRESS") {
         Some(path) => drop(std::fs::write(path, format!("0/1 {text}"))),
-        None if *last != text => eprintln!("note: [{}] {text}", client::Code::TransferProgress.name()),
+        None if *last != text => {
+            eprintln!("note: [{}] {text}", client::Code::TransferProgress.name())
+        }
         None => {}
     }
     *last = text;

@@ -3,8 +3,9 @@
 //! Stored results are found by these UUIDs, so the bytes for a released kind of job never change.
 
 use proto::description::{
-    DEFAULT_CPU_MILLI, FOR_GET_VARIABLE, FullDescription, InputSource, JobDescription, Options,
-    PROGRAM_VARIABLE, Program, Runtime, Settings, THREADS_VARIABLE, UMASK_VARIABLE,
+    DEFAULT_CPU_MILLI, FOR_GET_VARIABLE, FullDescription, GENERATION_VARIABLE, InputSource,
+    JobDescription, Options, PROGRAM_VARIABLE, Program, Runtime, Settings, THREADS_VARIABLE,
+    UMASK_VARIABLE,
 };
 use proto::digest::Digest;
 use proto::ids::{FileId, JobId};
@@ -16,9 +17,6 @@ use crate::error::ClientError;
 use crate::files::named_files::program_in_place;
 use crate::logic::files::FilePlanner;
 use crate::upload::{TOO_LONG, of_pointer};
-
-/// Keeps the calls of two runs of a Python script out of each other's interpreters.
-const GENERATION_VARIABLE: &str = "_REMUDA_GENERATION";
 
 const NAMESPACE_OF_MAPS: Uuid = Uuid::from_u128(0x7c0f0b5e_52f4_4d0b_9a53_1f6f0d7c2e91);
 

@@ -25,7 +25,7 @@ pub const MIRROR_ROOT: &str = ".root";
 pub const LOCAL_RUN_LABEL: &str = "remuda.local/";
 
 /// The variable with the patterns of the files that `--get` may ask for, one on each line. Like
-/// [`UMASK_VARIABLE`] it is no setting, and does not count for reuse.
+/// [`UMASK_VARIABLE`](super::UMASK_VARIABLE) it is no setting, and does not count for reuse.
 pub const FOR_GET_VARIABLE: &str = "_REMUDA_FOR_GET";
 
 /// The folder of outputs with the files that are kept only for those patterns. They lie apart, because a
@@ -69,17 +69,6 @@ pub const TRANSFER_TIMEOUT_VARIABLE: &str = "_REMUDA_TRANSFER_TIMEOUT";
 /// A program path with this prefix is relative to the folder in which the task starts.
 pub const IN_START_FOLDER: &[u8] = b"/proc/self/cwd/";
 
-/// The variable that carries the submitter's umask, in octal. This and the next three are variables,
-/// and not settings, because stored jobs have them so, and reuse hashes them.
-pub const UMASK_VARIABLE: &str = "_REMUDA_UMASK";
-
-/// The variable that carries the UUID which a program of `--in-place` had as a file at the submission.
-pub const PROGRAM_VARIABLE: &str = "_REMUDA_PROGRAM";
-
-/// The variable that carries the UUIDs which the scripts of a job's absolute paths had as files, so
-/// that `--reuse` compares them.
-pub const SCRIPTS_VARIABLE: &str = "_REMUDA_SCRIPTS";
-
 /// The variable that keeps `--reuse` from the results of release 0.4.0, if the command walks inputs that were links there.
 pub const WALKS_VARIABLE: &str = "_REMUDA_WALKS";
 
@@ -92,9 +81,6 @@ pub const SLOT_VARIABLE: &str = "PARALLEL_JOBSLOT";
 
 /// The variable that tells numerical libraries how many threads to start.
 pub const THREADS_VARIABLE: &str = "OMP_NUM_THREADS";
-
-/// The umask of tasks without [`UMASK_VARIABLE`].
-pub const DEFAULT_UMASK: u32 = 0o022;
 
 /// What a setting can change.
 #[derive(PartialEq, Eq)]

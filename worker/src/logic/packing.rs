@@ -25,8 +25,8 @@ use proto::digest::Digest;
 use proto::ids::{FileId, JobId};
 use proto::limits::SEGMENT_BYTES;
 use proto::segment::{
-    self, AccountingEntry, MAGIC, NOTICE_PREFIX, NOTICES_OUTPUT, NewSection, Output, OutputContent, SegmentSection,
-    TAIL_BYTES, TaskOutputs,
+    self, AccountingEntry, MAGIC, NOTICE_PREFIX, NOTICES_OUTPUT, NewSection, Output, OutputContent,
+    SegmentSection, TAIL_BYTES, TaskOutputs,
 };
 use proto::status::{BlockKind, Cause, OutputKind, TaskState};
 use proto::time::{Duration, Instant};

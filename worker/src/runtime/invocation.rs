@@ -89,8 +89,7 @@ impl Invocation<'_> {
         }
         environment.remove(OsStr::new(FOR_GET_VARIABLE));
         environment.remove(OsStr::new(NUMBERING_VARIABLE));
-        let umask = environment.remove(OsStr::new(UMASK_VARIABLE));
-        let umask = umask.and_then(|text| u32::from_str_radix(text.to_str()?, 8).ok());
+        environment.remove(OsStr::new(UMASK_VARIABLE));
         let fetched = self.view.and_then(|view| view.program.as_ref());
         let (program, name) = match (program, fetched) {
             // The spawn helper runs the worker's build, even if its file has been replaced.
@@ -143,7 +142,7 @@ impl Invocation<'_> {
         let stdin =
             self.task.spec.options.has_stdin.then(|| into_bytes(self.inputs.join(STDIN_INPUT)));
         let folder = into_bytes(self.start.to_owned());
-        let umask = umask.unwrap_or(DEFAULT_UMASK);
+        let umask = self.task.spec.description.umask();
         Ok(Command {
             name,
             arguments: filled,

@@ -40,7 +40,8 @@ use crate::spawn::TaskUser;
 const NOTES: usize = 20;
 
 /// The bytes available for names and contents, after the notices and the entries for the streams and a tree.
-const SPACE: usize = PACKED_TASK_BYTES - NOTICES_BYTES - 5 * (size_of::<OutputEntry>() + NOTICES_OUTPUT.len());
+const SPACE: usize =
+    PACKED_TASK_BYTES - NOTICES_BYTES - 5 * (size_of::<OutputEntry>() + NOTICES_OUTPUT.len());
 
 /// The sizes up to which a cancelled attempt tries to keep its files, if not all have room.
 const SMALLER_FILES: [u64; 2] = [64 << 20, PACKED_OUTPUT_BYTES as u64];
@@ -163,9 +164,7 @@ pub(super) fn of_cancelled(
         match smaller {
             Some(bytes) => size_limit = Some(SizeLimit { bytes, why, is_exceeded: false }),
             // The task may have replaced its standard error file.
-            None => {
-                folder.explain(&format!("files of this cancelled attempt are not kept: {why}"))
-            }
+            None => folder.explain(&format!("files of this cancelled attempt are not kept: {why}")),
         }
     }
     streams(folder, delivery, &cancel.only_killing())
@@ -384,7 +383,11 @@ impl<'a> Gathering<'a> {
     /// Starts to collect the streams. Returns false if the task replaced one with something else.
     ///
     /// The streams of a done task are what it has written, so the remarks on it are stored beside them.
-    fn begin_streams(&mut self, folder: &mut TaskFolder, is_done: bool) -> Result<bool, OutputError> {
+    fn begin_streams(
+        &mut self,
+        folder: &mut TaskFolder,
+        is_done: bool,
+    ) -> Result<bool, OutputError> {
         let was_cut = folder.join_streams()?;
         let Ok(root) = open_root(folder.path()).map(Arc::new) else { return Ok(false) };
         let mut has_all = true;

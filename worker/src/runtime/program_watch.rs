@@ -1,6 +1,6 @@
 //! Notices a program of `--in-place` that is not the one which was submitted.
 
-use proto::description::{IN_START_FOLDER, PROGRAM_VARIABLE, Program, Runtime};
+use proto::description::{IN_START_FOLDER, Program, Runtime};
 use proto::ids::JobId;
 
 use super::stamp::Stamp;
@@ -16,18 +16,18 @@ pub(super) struct ProgramWatch {
 impl ProgramWatch {
     /// Returns true if the job names the content of its program, and the file at `path` has another.
     pub(super) fn differs(&mut self, spec: &JobSpec, path: &[u8]) -> bool {
-        let wanted = spec.description.environment.iter().find(|(name, _)| name == PROGRAM_VARIABLE);
+        let wanted = spec.description.program_uuid();
         // A program outside the shared folder may differ from machine to machine.
         let is_shared = matches!(
             &spec.description.runtime,
             Runtime::Command { program: Program::Path(it), .. } if it.starts_with(IN_START_FOLDER)
         );
-        let Some((_, wanted)) = wanted.filter(|_| is_shared) else { return false };
+        let Some(wanted) = wanted.filter(|_| is_shared) else { return false };
         let now = rustix::fs::stat(path).ok().map(|found| (spec.job, Stamp::of(&found)));
         if now.is_none() || now != self.looked_at {
             let found = client::program_in_place(&spec.description.runtime, &spec.options.start);
             (self.looked_at, self.differs) =
-                (now, found.is_some_and(|file| file.to_string() != *wanted));
+                (now, found.is_some_and(|file| file.to_string() != wanted));
         }
         self.differs
     }

@@ -173,7 +173,9 @@ fn the_output_of_a_job_comes_in_the_order_of_its_tasks() {
 
     let all = |what: &str| (0..20).map(|task| format!("{what} of {task}\n")).collect::<String>();
     let said = cluster.run(&["logs", &job]);
-    let note = format!("note: [failed_tasks] 13 of 20 tasks failed; which: remuda tasks {job} --state failed\n");
+    let note = format!(
+        "note: [failed_tasks] 13 of 20 tasks failed; which: remuda tasks {job} --state failed\n"
+    );
     assert_eq!((said.exit, said.stdout, said.stderr), (0, all("out"), all("error") + &note));
     let errors = cluster.run(&["logs", &job, "--stderr"]);
     assert_eq!((errors.stdout, errors.stderr), (all("error"), note));

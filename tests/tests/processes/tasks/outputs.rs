@@ -145,7 +145,10 @@ fn outputs_are_truncated_stored_separately_or_skipped_with_a_note() {
     let stderr = of(3).remove(0);
     let bytes = client.read_output(&stderr).unwrap();
     assert!(stderr.is_cut && bytes.len() < 17 << 20);
-    assert_eq!(client.coded_notices(&client.whole(job).unwrap()).unwrap().code_names(), ["odd_output"]);
+    assert_eq!(
+        client.coded_notices(&client.whole(job).unwrap()).unwrap().code_names(),
+        ["odd_output"]
+    );
 }
 
 #[test]
