@@ -53,7 +53,6 @@ def small_file_times(file_count: int) -> dict[str, list[float]]:
             folder.mkdir()
             for number in range(file_count):
                 (folder / str(number)).write_text(f"line {number:04}\n" * 100)
-            await_no_servers()
             os.sync()
             times[name].append(seconds_of(f"cd {folder} && ls | {tool} gzip -k"))
             if len(list(folder.glob("*.gz"))) != file_count:
@@ -83,7 +82,6 @@ def new_home(program: pathlib.Path) -> Iterator[None]:
         try:
             yield
         finally:
-            await_no_servers()
             os.chdir("/")
             os.environ.clear()
             os.environ.update(before)

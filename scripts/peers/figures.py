@@ -59,7 +59,7 @@ def commands() -> list[Figure]:
         Figure(
             "`remuda run echo ::: a`, with the start of its servers",
             "s",
-            start["Remuda, the first time"],
+            start["Remuda"],
             {"GNU parallel": start["parallel"]},
         ),
         Figure(
