@@ -85,9 +85,9 @@ fn a_command_for_a_restored_cluster_never_reaches_the_original() {
     site.ok(&format!("remuda kv get kept {by_address}; cmp config/remuda/default.toml before"));
     site.stop("master-2", Signal::KILL);
     site.restart("master-1");
-    site.prints("remuda kv get kept", "1\n");
+    site.prints("remuda kv get kept", "1");
     site.ok(&format!("! timeout 2 remuda kv put kept 2 {by_address}"));
-    site.prints("remuda kv get kept", "1\n");
+    site.prints("remuda kv get kept", "1");
 }
 
 #[test]

@@ -476,11 +476,12 @@ fn tasks_that_use_up_bytes_or_inodes_fail_and_their_neighbour_gets_done() {
     let writes = format!("set -e; until test -e {reported}/go; do echo >f; rm f; sleep 0.02; done");
     let quiet = submit(&cluster, &[], &writes);
     for (tasks, greedy) in [("0-3", "yes >out"), ("0-0", "seq 9000 | xargs touch 2>/dev/null")] {
-        let job = ended(&cluster, &submit(&cluster, &["--array", tasks], greedy));
+        let id = submit(&cluster, &["--array", tasks], greedy);
+        let job = ended(&cluster, &id);
         // Each time, at least the largest one fails.
         assert!(job["done"] == 0 && job["lost_attempts"].as_u64() <= Some(6), "{job}");
-        let listed = cluster.run(&["tasks", job["id"].as_str().expect("a UUID")]).stdout;
-        assert!(listed.lines().skip(1).all(|line| line.contains("disk")), "{listed}");
+        let listed = cluster.run(&["tasks", &id, "--json"]).stdout;
+        assert!(listed.lines().all(|line| line.contains("disk_full")), "{listed}");
     }
     fs::write(format!("{reported}/go"), "").expect("tell it");
     assert_eq!(outcome(&cluster, &quiet), is("done", 0, ""));

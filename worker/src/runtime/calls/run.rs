@@ -583,9 +583,10 @@ impl<'a> Run<'a> {
             !interpreter.holds_own_copy()
         };
         let (prepared, path) = self.context.inputs.show(pointer, &may_wait, self.cancel)?;
-        let path_in_image =
-            interpreter.software.as_ref().and_then(|_| prepared.path_in_plain_mount());
-        Ok(ProvidedFile::new(pointer, path_in_image.unwrap_or(path), prepared))
+        // A root of its own shows no mount that is newer than the interpreter.
+        let has_root = interpreter.software.is_some() || interpreter.environment.has_checkpoints;
+        let path_in_root = if has_root { prepared.path_in_plain_mount() } else { None };
+        Ok(ProvidedFile::new(pointer, path_in_root.unwrap_or(path), prepared))
     }
 
     /// Answers a request for the results of another job.

@@ -224,7 +224,7 @@ impl Saver {
                 self.report.last_reason = error.to_string();
                 // Nobody else would hear of it before the task's end.
                 if !was_asked {
-                    self.tell(&format!("a save of --autosave has failed: {error}"));
+                    self.tell(&format!("a save has failed: {error}"));
                 }
                 // A task that has not asked cannot have failed for that reason.
                 self.report.last_met_outage = was_asked && error.kind() == OUTAGE;
