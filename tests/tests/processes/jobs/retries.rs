@@ -197,7 +197,7 @@ fn output_through_another_process_is_whole_or_has_a_notice() {
          grep -c killed said || true",
         "4000\n0\n",
     );
-    cluster.says("submit -- bash -c 'seq 9 > >(sleep 100; cat)'", 0, "output may be incomplete");
+    cluster.says("submit -- bash -c 'seq 9; sleep 100 &'", 0, "[killed_processes]");
 }
 
 #[test]

@@ -162,8 +162,8 @@ fn names_are_set_listed_moved_and_removed() {
         (&["get", "name:second/../second"], 2, "contains .."),
         (&["get", "name:second/absent"], 1, "does not exist in the stored folder"),
         (&["get", "name:second/file/deeper"], 1, "does not exist in the stored folder"),
-        (&["cat", "name:second"], 1, "is a folder"),
-        (&["cat", "name:second/link"], 1, "links in stored folders are not followed"),
+        (&["cat", "name:second"], 2, "is a folder"),
+        (&["cat", "name:second/link"], 2, "links in stored folders are not followed"),
         (&["get", "name:second", "one"], 2, "exists already"),
         (&["get", "name:second", "absent/to"], 2, "folder absent does not exist"),
     ] {

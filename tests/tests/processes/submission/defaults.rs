@@ -154,7 +154,7 @@ fn a_code_silences_its_notes_and_no_others() {
     cluster("auto").prints(
         r#"notes() { REMUDA_SILENCE=$1 remuda submit --wait --array 5 -- touch left 2>&1 >/dev/null | cut -d' ' -f2 | xargs; }
         notes later_code; notes array_text; notes dropped_files; notes 'array-text, dropped_files'"#,
-        "--array task\ntask\n--array\n\n");
+        "[array_text] [dropped_files]\n[dropped_files]\n[array_text]\n\n");
 }
 
 #[test]

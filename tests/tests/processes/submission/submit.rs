@@ -245,7 +245,7 @@ fn outputs_come_back_as_they_were_written() {
         (&["cat", "job:writes/0"][..], 2, "a folder"),
         (&["cat", "job:writes"], 2, "a folder"),
         (&["cat", "job:writes/0/a"], 2, "a folder"),
-        (&["cat", "job:writes/0/a/link"], 1, "is a symbolic link to \"../nowhere\""),
+        (&["cat", "job:writes/0/a/link"], 2, "is a symbolic link to \"../nowhere\""),
         (&["cat", "job:writes/0/absent"], 1, "task 0 has no output \"absent\""),
         (&["cat", "job:writes/4/stdout"], 1, "no task 4"),
         (&["cat", "job:absent/0/stdout"], 1, "absent"),
