@@ -52,8 +52,8 @@ impl FuseSession {
         at: PathBuf,
         threads: usize,
         read_ahead_kib: u32,
+        visible: Visible,
     ) -> Result<FuseSession, MountError> {
-        let visible = Visible::for_current_user();
         let kernel = mounting::mount(&at, visible)?;
         let Some(mounted) = mounting::mounted_at(&at) else {
             let why = "it is gone again".to_owned();

@@ -105,7 +105,13 @@ impl Images {
         let hidden = mounting::prepare(&hidden).map_err(MountError::from)?;
         let table = Arc::new(Table::new(Arc::clone(files)));
         let server = Server::new(Arc::clone(&table), Readers::default().owner);
-        let serving = FuseSession::start(server, hidden, THREADS, READ_AHEAD_KIB)?;
+        let serving = FuseSession::start(
+            server,
+            hidden,
+            THREADS,
+            READ_AHEAD_KIB,
+            mounting::Visible::for_tasks(),
+        )?;
         let builder = Builder::new(Arc::clone(files));
         let trees = Mutex::default();
         let images = Images { folder, readers, builder, table, trees, serving };

@@ -144,7 +144,12 @@ impl Mount {
         let blocks = Arc::clone(view.files().blocks());
         let sharing = Arc::new(Sharing { blocks, thread: workers("mount-share", 1)? });
         let connection = Connection::new(Arc::clone(&view));
-        let serving = FuseSession::start(connection, at, config.threads, READ_AHEAD_KIB)?;
+        let visible = match scope {
+            // Other accounts would read with the client's key.
+            Scope::Cluster => mounting::Visible::ToOwner,
+            Scope::AddedJobs => mounting::Visible::for_tasks(),
+        };
+        let serving = FuseSession::start(connection, at, config.threads, READ_AHEAD_KIB, visible)?;
         let cache = config.cache.to_owned();
         Ok(Mount {
             view,

@@ -88,10 +88,10 @@ pub(crate) enum Visible {
 }
 
 impl Visible {
-    /// Returns the visibility that this process may use. Root allows all users, as tasks of other
+    /// Returns the visibility of a mount for tasks. Root allows all users, as tasks of other
     /// users require. Other users would need the machine's configuration to permit that, so they do
     /// not try.
-    pub(crate) fn for_current_user() -> Visible {
+    pub(crate) fn for_tasks() -> Visible {
         if rustix::process::geteuid().is_root() { Visible::ToAll } else { Visible::ToOwner }
     }
 }

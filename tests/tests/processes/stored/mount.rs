@@ -240,6 +240,21 @@ with open(sys.argv[1], 'rb') as file:
 }
 
 #[test]
+fn no_other_account_reads_a_mount_of_root() {
+    if !has(Need::Fuse) || !has(Need::Root) {
+        return;
+    }
+    let cluster = Cluster::start(SMALL);
+    cluster.shell("mkdir data; echo text >data/a; remuda put data data; chmod 755 .").ok();
+    let _mounted = Mounted::start(&cluster, "mnt");
+    cluster.prints(
+        "cat mnt/names/data/a; other() { setpriv --reuid 54321 --regid 54321 --clear-groups \"$@\"; }
+         other cat data/a; other cat mnt/names/data/a || other grep -rl text mnt.cache || echo closed",
+        "text\ntext\nclosed\n",
+    );
+}
+
+#[test]
 fn writes_and_missing_paths_fail_with_the_right_errors() {
     if !has(Need::Fuse) {
         return;
