@@ -14,7 +14,7 @@ from typing import Any, Callable, TypeVar
 
 from . import _native
 from ._connection import Connection
-from ._errors import ClusterError, NotPicklable
+from ._errors import ClusterError, NotPicklable, ResultDiffers
 from ._on_worker import _parcels
 from ._on_worker._parcels import STORED, Pointer
 from ._packing._pickler import ArgumentsPickler, Needs, Pickler, ScatterPickler
@@ -201,6 +201,8 @@ class Packer:
         outer, _local.packer = getattr(_local, "packer", None), self
         try:
             data, buffers = pickler.dumps(value)
+        except ResultDiffers:
+            raise
         except (TypeError, ValueError, AttributeError, RuntimeError, pickle.PickleError) as error:
             role = f"item {role}" if isinstance(role, int) else role
             raise NotPicklable(

@@ -63,10 +63,12 @@ CASES = {
         stored = dask.array.ones(4).store(out := numpy.zeros(4), compute=False, return_stored=True)
         assert (stored + 1).sum().compute(scheduler=remuda.Executor()) == 8 and out.sum() == 4
     """, ""),
-    "a memmap is a copy": ("""
-        import numpy
-        client.submit(len, numpy.asarray(numpy.memmap("map", mode="w+", shape=4))).result()
-    """, "copy of the memmap"),
+    "a writable memmap is refused": ("""
+        import numpy, pytest
+        with pytest.raises(remuda.ResultDiffers):
+            client.submit(len, numpy.asarray(numpy.memmap("map", mode="w+", shape=4))).result()
+        assert client.submit(len, numpy.memmap("map", mode="r")).result() == 4
+    """, ""),
     "a long chain fails whole": ("""
         chain = [client.submit(lambda: time.sleep(1) or 1 / 0)]
         for _ in range(1500):

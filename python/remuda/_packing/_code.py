@@ -109,7 +109,9 @@ class Finder:
             if _modules.is_users(name) and (source := _source.of(name, path)):
                 code.sources[name] = source
         if folder := options.workdir:
-            code.workdir = Stored.by(connection, lambda to: _put_workdir(to, folder, options.include))
+            code.workdir = Stored.by(
+                connection, lambda to: _put_workdir(to, folder, options.include)
+            )
         if _task.header:
             # The calls of a call get its own code.
             pointers, address = tuple(_task.header["code"]), connection.address

@@ -23,7 +23,7 @@ from typing import Any
 import cloudpickle
 
 from .. import _arrow, _draws, _rebuild, _reducers, _scope, _zarr
-from .._errors import warn
+from .._errors import ResultDiffers, silenced
 from .._reducers import Reduction
 from . import _bytecode, _modules
 
@@ -280,11 +280,15 @@ class ScatterPickler(Pickler):
         return _rebuild.sent, (token,)
 
     def _memmap(self, array: Any) -> None:
-        if array.mode in ("r+", "w+") and array.flags.writeable:
-            warn(
-                "copied_value",
+        if (
+            array.mode in ("r+", "w+")
+            and array.flags.writeable
+            and "copied_value" not in silenced()
+        ):
+            raise ResultDiffers(
                 f"calls get a copy of the memmap of {array.filename}, so what they write does not reach "
                 'the file. Return the values, or open it with mode="r" if calls only read',
+                "copied_value",
             )
 
     def _zarr_store(self, store: Any) -> Any:
