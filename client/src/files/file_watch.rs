@@ -28,7 +28,7 @@ impl FileWatch {
         if !self.has_changed(stored) {
             return Ok(());
         }
-        let why = "it changed during the upload; wait until it is complete, or use a copy";
+        let why = "it changed during the upload; wait until it is complete, or use a copy. For --workdir, --include sends it as it is";
         Err(ClientError::file("store", &self.path, std::io::Error::other(why)))
     }
 

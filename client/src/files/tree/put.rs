@@ -51,7 +51,7 @@ impl Client {
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<(Vec<Node>, Vec<String>), ClientError> {
         let mut storing = TreeUpload::new(self, progress);
-        storing.accepts_changes = true;
+        storing.may_change = vec![PathBuf::new()];
         let mut nodes = Vec::new();
         for path in paths {
             let found =
@@ -75,15 +75,9 @@ impl Client {
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<(Stored, Vec<String>), ClientError> {
         let mut storing = TreeUpload::new(self, progress);
-        // A working folder often holds the log of a running program.
-        storing.accepts_changes = options.is_workdir;
-        let (root, mut notes) = walk(path, options, &mut storing)?;
-        let stored = storing.finish(path, &root)?;
-        if !storing.changed.is_empty() {
-            let paths = node::text::first_few(storing.changed);
-            notes.push(format!("changed during the upload, so tasks may see only a part: {paths}"));
-        }
-        Ok((stored, notes))
+        storing.may_change = options.included.iter().map(|inside| path.join(inside)).collect();
+        let (root, notes) = walk(path, options, &mut storing)?;
+        Ok((storing.finish(path, &root)?, notes))
     }
 }
 
@@ -107,8 +101,8 @@ pub(super) struct TreeUpload<'a> {
     so_far: TreeProgress,
     report: PutReport,
     window: Window<PutReport, InFlightFile>,
-    /// True if a file that changes meanwhile is only listed in `changed`.
-    accepts_changes: bool,
+    /// A file below one of these paths that changes meanwhile is only listed in `changed`. All are below the empty one.
+    may_change: Vec<PathBuf>,
     changed: Vec<String>,
 }
 
@@ -160,7 +154,7 @@ impl<'a> TreeUpload<'a> {
             so_far,
             report,
             window: Window::new(),
-            accepts_changes: false,
+            may_change: Vec::new(),
             changed: Vec::new(),
         }
     }
@@ -199,7 +193,7 @@ impl<'a> TreeUpload<'a> {
         while let Some((about, begun)) = self.window.pop(all) {
             self.report.add(begun.wait()?.map_err(|it| it.at(&about.path))?);
             if let Some(LocalContent { file, length, watch }) = about.content {
-                if !self.accepts_changes {
+                if !self.may_change.iter().any(|path| about.path.starts_with(path)) {
                     watch.check(file)?;
                 } else if watch.has_changed(file) {
                     self.changed.push(about.path.display().to_string());

@@ -165,9 +165,10 @@ fn a_file_that_changes_during_its_upload_is_refused() {
     let mut options = FolderOptions::default();
     let refused = client.put_tree_with(&folder, &options, &mut |_| grow());
     assert!(node::log::chain(&refused.unwrap_err()).contains("it changed during the upload"));
-    options.is_workdir = true;
-    let (_, notes) = client.put_tree_with(&folder, &options, &mut |_| grow()).unwrap();
-    assert!(notes.concat().contains("changed during the upload"), "{notes:?}");
+    options.set_workdir(&["a".into()]);
+    assert!(client.put_tree_with(&folder, &options, &mut |_| grow()).is_err());
+    options.set_workdir(&["a".into(), "./b".into()]);
+    client.put_tree_with(&folder, &options, &mut |_| grow()).unwrap();
 
     let mut frozen = Some(Frozen::freeze(cluster.tier("storage")[0].pid.unwrap()));
     let refused = client.put_file_with(&path, &mut |_| {
