@@ -49,7 +49,7 @@ impl Cluster {
     }
 
     /// Stores all that `from` gives as a file, and points a name at it. After an error, the name is
-    /// unchanged. Without a name, the file may be deleted after an hour unless a job uses it.
+    /// unchanged. Without a name, the file may be deleted after an hour, or when space is short, unless a job uses it.
     pub fn put_from(
         &self,
         from: &mut dyn Read,
