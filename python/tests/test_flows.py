@@ -265,9 +265,6 @@ def test_a_list_for_a_variable_means_the_same_as_in_the_file(client, tmp_path):
 
 def test_a_wait_warns_of_what_a_worker_says_about_a_done_task(client, tmp_path):
     file = tmp_path / "flow.toml"
-    file.write_text(
-        'flow = "left"\n[[job]]\nname = "a"\n'
-        'shell = "seq 9 | tee >(exec >/dev/null 2>&1; sleep 600; cat)"\n'
-    )
+    file.write_text('flow = "left"\n[[job]]\nname = "a"\nshell = "sleep 600 &"\n')
     with pytest.warns(Warning, match="a: 1 task .* left running"):
         client.submit_flow(file).wait(60)

@@ -190,7 +190,8 @@ def test_no_upload_takes_the_folder_of_a_cluster(client, tmp_path):
     with pytest.warns(remuda.RemudaWarning, match="holds keys"):
         fs.put(str(tmp_path), "project", recursive=True)
     assert fs.find("project") == ["project/kept.py"]
-    assert client.options(workdir=tmp_path).submit(os.listdir).result() == ["kept.py"]
+    with pytest.warns(remuda.RemudaWarning, match="holds keys"):
+        assert client.options(workdir=tmp_path).submit(os.listdir).result() == ["kept.py"]
     assert list(dict(remuda._packing._layout._walk(str(tmp_path), "code", ()))) == ["code/kept.py"]
 
 

@@ -224,7 +224,7 @@ def test_causes_and_contexts_arrive(client):
 def test_all_exceptions_have_one_base_and_keep_their_own():
     kinds = [it for it in map(remuda.__getattr__, remuda.__all__) if isinstance(it, type)]
     errors = [it for it in kinds if issubclass(it, Exception) and not issubclass(it, Warning)]
-    assert len(errors) == 10 and all(issubclass(it, remuda.RemudaError) for it in errors)
+    assert len(errors) == 11 and all(issubclass(it, remuda.RemudaError) for it in errors)
     assert issubclass(remuda.ClusterNotFound, ConnectionError)
 
 
