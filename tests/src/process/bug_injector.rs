@@ -157,7 +157,7 @@ impl BugInjector {
                 None
             }
             InjectedBug::HastyTakeover if record.message_type() == LeaseReply::TYPE => {
-                let (mut reply, parts) = record.open::<LeaseReply, 1>().ok()?;
+                let (mut reply, parts) = record.open::<LeaseReply, 0>().ok()?;
                 reply.feed_index = 0;
                 Some(encode(&reply, &parts))
             }
@@ -179,7 +179,7 @@ impl BugInjector {
                 Some(encode(&answer, &[bytes_of(&runs)]))
             }
             InjectedBug::TwoPrimaries if record.message_type() == LeaseReply::TYPE => {
-                let (mut reply, parts) = record.open::<LeaseReply, 1>().ok()?;
+                let (mut reply, parts) = record.open::<LeaseReply, 0>().ok()?;
                 reply.is_primary = 1;
                 Some(encode(&reply, &parts))
             }

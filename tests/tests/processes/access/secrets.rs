@@ -27,10 +27,10 @@ fn a_secret_reaches_its_tasks_and_appears_nowhere_else() {
     site.await_ok("timeout 2 remuda logs leak --follow | grep -qF '<*************>'");
     site.says("touch gate/open; remuda wait leak", 1, "failed");
     site.prints("remuda logs leak | tail -1", "<*************>\n");
-    site.ok("remuda logs leak --stderr | grep -q 'standard output contained a secret'");
+    site.ok("remuda logs leak --stderr 2>&1 | grep -q 'standard output contained a secret'");
     site.ok(
         "remuda secret list --json >said; remuda events --json >>said; remuda kv list >>said
-         remuda report leak --json >>said; remuda logs leak --stderr >>said; remuda get job:leak got",
+         remuda report leak --json >>said; remuda logs leak --stderr &>>said; remuda get job:leak got",
     );
     site.prints("remuda events | grep -c 'secret_changed.*TOKEN'", "1\n");
     let places = "said got *.log storage-1 balancer-1 worker-1/tasks";

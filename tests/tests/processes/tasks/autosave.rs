@@ -73,7 +73,7 @@ fn a_task_that_fails_on_a_torn_save_goes_on_from_the_one_before() {
         while remuda ls job:md/0@now >&2; do sleep 0.1; done
         remuda get $(remuda tasks md | grep -o 'file:.*') saved >&2; cat saved/scratch/state saved/before/scratch/state >seen
         remuda release md >&2; remuda wait md >&2; remuda logs md --stdout; cat seen
-        remuda logs md --stderr | grep -o 'from the save before'"#;
+        remuda logs md --stderr 2>&1 | grep -o 'from the save before'"#;
     Cluster::small().prints(script, "whole\ntorn\nwhole\nfrom the save before\n");
 }
 
@@ -96,9 +96,9 @@ END
 fn a_task_that_never_asks_for_a_save_is_reported() {
     let cluster = Cluster::small();
     cluster.prints(
-        "submit --checkpoint 200ms -- sleep 1; remuda logs last --stderr | grep -o 'add --autosave'
-         submit --checkpoint 200ms -- sh -c 'sleep 1; remuda checkpoint'; remuda logs last --stderr
-         submit --checkpoint 200ms --autosave -- sleep 1; remuda logs last --stderr | grep -v namespaces || true",
+        "submit --checkpoint 200ms -- sleep 1; remuda logs last --stderr 2>&1 | grep -o 'add --autosave'
+         submit --checkpoint 200ms -- sh -c 'sleep 1; remuda checkpoint'; remuda logs last --stderr 2>&1
+         submit --checkpoint 200ms --autosave -- sleep 1; remuda logs last --stderr 2>&1 | grep -v namespaces || true",
         "add --autosave\n",
     );
     cluster.says("remuda submit --autosave -- true", 2, "--autosave needs an interval");
