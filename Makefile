@@ -89,10 +89,11 @@ test: ## run setup, all checks and the tests; list the slowest, the skipped ones
 	@status=0; scripts/test $(TEST_TIMEOUT) $(SKIPPED) || status=$$?; \
 	scripts/skipped $(SKIPPED); echo phases:; cat target/phases; exit $$status
 
-test-long: setup-tests ## run the long searches: all seeds of the simulator, its planted bugs, chaos, life and random scripts; needs root
+test-long: setup-tests ## run the long searches: all seeds of the simulator, its planted bugs, chaos, life, random scripts and loads; needs root
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@REMUDA_LONG=1 timeout $(TEST_TIMEOUT) cargo test --locked --workspace --test simulation -- --include-ignored
-	@REMUDA_LONG=1 timeout $(TEST_TIMEOUT) cargo test --locked --workspace --test processes -- chaos:: life::
+	@REMUDA_LONG=1 timeout $(TEST_TIMEOUT) cargo test --locked --workspace --test processes -- chaos:: life:: many_jobs_finish plain_and_erofs
+	@REMUDA_LONG=1 timeout $(TEST_TIMEOUT) cargo test --locked --workspace --test processes -- --ignored --skip phases::
 	@REMUDA_LONG=1 timeout $(TEST_TIMEOUT) scripts/test-python tests/test_{composed,flows,observed}.py
 
 test-all: ## run `make test` and the further checks, which takes hours; goes on after a failure, and lists the results

@@ -97,7 +97,7 @@ print(json.dumps([kept, [work(n, pathlib.Path(f"corpus/{{n}}"))[0] for n in rang
 """
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("OBSERVED_SEEDS", short_or_long(2, 18)))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("OBSERVED_SEEDS", short_or_long(1, 18)))))
 def test_random_edits_run_exactly_the_calls_that_they_reach(scripts, seed):
     rng = random.Random(seed)
     resumes = seed % 3 == 2

@@ -128,6 +128,7 @@ fn a_write_loses_nothing_if_a_storage_node_is_cut_off_during_it() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn many_readers_of_one_file_on_slow_links_get_it_about_once() {
     const READERS: u64 = 24;
     const BYTES: u64 = 5 << 20;

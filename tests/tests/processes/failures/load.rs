@@ -197,6 +197,7 @@ fn play(thread: usize, masters: &[Port], each: usize) -> SubmitResults {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_thousand_clients_submit_and_each_acknowledged_job_is_done() {
     node::descriptors::raise().expect("a socket for each client");
     let cluster = Cluster::start(&["--masters", "3", "--balancers", "1", "--storage", "1"]);
@@ -240,6 +241,7 @@ fn a_thousand_clients_submit_and_each_acknowledged_job_is_done() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn clients_that_never_read_use_bounded_memory_and_block_no_others() {
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1"];
     let cluster = Cluster::start(&shape);
@@ -303,9 +305,9 @@ fn submit(client: &Client, jobs: usize) -> BTreeSet<JobId> {
 }
 
 #[test]
-fn ten_thousand_jobs_finish_and_stay_listed_after_a_restart() {
+fn many_jobs_finish_and_stay_listed_after_a_restart() {
     let cluster = Cluster::start(&["--masters", "1", "--balancers", "1", "--storage", "1"]);
-    let wanted = count("REMUDA_JOBS", 10_000);
+    let wanted = count("REMUDA_JOBS", cluster_tests::length::short_or_long(1_000, 10_000) as usize);
     let (clock, client) = (Clock::start(), client(&cluster));
     let before = most_memory_mib(cluster.leader("master").pid.expect("it runs"));
     let jobs = submit(&client, wanted);

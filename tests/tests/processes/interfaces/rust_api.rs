@@ -172,6 +172,7 @@ fn dropped_futures_lose_nothing() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn many_waits_neither_starve_requests_nor_miss_a_takeover() {
     let local = Cluster::start(&["--masters", "3", "--workers", "1"]);
     with_api(&local, async |cluster| {

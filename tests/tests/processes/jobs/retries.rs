@@ -118,6 +118,7 @@ fn a_cancelled_task_stops_and_the_others_go_on() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_job_with_many_scattered_cancellations_ends() {
     let cluster = Cluster::small();
     cluster.says(

@@ -137,6 +137,7 @@ fn the_names_in_a_home_folder_stay_here_unless_a_task_is_likely_to_need_them() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn each_name_of_a_large_folder_is_watched_or_the_run_says_that_it_is_not() {
     prints(
         "auto",

@@ -49,6 +49,7 @@ fn a_hundred_thousand_tasks_that_print_make_few_blocks() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn processes_that_print_make_few_blocks() {
     let cluster = Cluster::start(SMALL);
     let tasks = ["--array", "0-4999", "--wait", "--", "echo", "nineteen letters {index}"];
@@ -73,6 +74,7 @@ fn make_numbers(path: &std::path::Path, bytes: u64) {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn file_contents_bypass_masters_and_balancers() {
     if !has(Need::Ss) {
         return;

@@ -10,6 +10,7 @@ const READ: &str = "remuda cluster read saved";
 const NUMBERS: &str = "remuda cluster read saved | awk 'NR > 1 { print $1, $NF }' | paste -sd,";
 
 #[test]
+#[ignore = "make test-long"]
 fn thirty_nights_keep_seven_backups_in_little_more_than_their_bytes() {
     let mut lab = Lab::start(1, Equipment::default());
     lab.site.ok(&format!("echo old >old; remuda put old old; {BACKUP}; remuda rm old"));
@@ -81,6 +82,7 @@ fn a_partial_backup_has_the_rest_and_displaces_no_whole_one() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_stop_at_any_step_leaves_every_kept_backup_whole() {
     let lab = Lab::start(1, Equipment::default());
     let night = "head -c 50000 /dev/urandom >$n; remuda put $n latest; echo $n >small; remuda put small small-$n";

@@ -87,6 +87,7 @@ fn walk(folder: &Path, shown: &Path, paths: &[PathBuf], seed: u64) {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_source_tree_looks_the_same_in_plain_and_erofs_mounts() {
     if !is_possible() || !has(Need::Rsync) {
         return;

@@ -221,6 +221,7 @@ fn the_table_of_results_is_exact_in_json_and_safe_in_csv() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn tasks_that_each_read_one_result_fetch_little_more_than_that() {
     // The counters miss what a worker reads from the files of a storage node on its machine.
     let shape = [

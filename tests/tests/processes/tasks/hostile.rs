@@ -204,6 +204,7 @@ fn a_task_that_ends_with_0_after_it_wrote_to_a_full_disk_gets_a_notice_and_is_no
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn reuse_finds_a_full_disk_among_more_notices_than_the_masters_name() {
     if !has(Need::Root) {
         return;
@@ -278,6 +279,7 @@ fn a_task_that_has_met_a_full_disk_saves_no_checkpoint() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_task_that_prints_a_gibibyte_uses_little_memory_and_harms_no_other() {
     let (cluster, _reported) = workerless();
     let data = cluster.place().join("worker");

@@ -168,7 +168,7 @@ fn plain_and_erofs_mounts_show_the_same_tree() {
     let folder = cluster.place().join("folder");
     fs::create_dir(&folder).unwrap();
     make_folder(&folder);
-    for seed in 0..4 {
+    for seed in 0..cluster_tests::length::short_or_long(1, 4) {
         let random = folder.join(format!("random-{seed}"));
         fs::create_dir(&random).unwrap();
         grow(&random, &mut fastrand::Rng::with_seed(seed), 4);

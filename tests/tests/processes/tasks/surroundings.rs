@@ -67,7 +67,8 @@ fn many_or_unusual_outputs_are_kept_and_survive_garbage_collection() {
     let many =
         r#"submit -- sh -c 'cd "$REMUDA_OUTPUTS"; touch $(seq 5000); seq 30000 >7; mkfifo p'"#;
     let get = "remuda ring sweep --wait >&2; remuda get job:last o >&2";
-    let look = "ls o/0 | grep -c '^[0-9]'; tail -1 o/0/7; remuda logs last 2>&1 | grep -c odd_output";
+    let look =
+        "ls o/0 | grep -c '^[0-9]'; tail -1 o/0/7; remuda logs last 2>&1 | grep -c odd_output";
     cluster.prints(&format!("{many}; {get}; {look}"), "5000\n30000\n1\n");
 }
 

@@ -15,6 +15,7 @@ fn happened(reported: &ScenarioResult, facts: &[&str]) {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_thousand_workers_cause_no_election_and_no_false_death() {
     let reported = large::a_thousand_workers_lose_the_leader_and_the_primary(2, true);
     happened(&reported, &[]);
@@ -23,6 +24,7 @@ fn a_thousand_workers_cause_no_election_and_no_false_death() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn masters_that_read_raft_behind_the_workers_are_found() {
     // With some seeds, the election timeouts outlast the reports.
     let reported = large::a_thousand_workers_lose_the_leader_and_the_primary(2, false);
