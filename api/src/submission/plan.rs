@@ -359,7 +359,7 @@ impl ResolvedCommand {
         Ok(())
     }
 
-    /// Sets the environment. Returns the names of the variables that it has added by itself.
+    /// Sets the environment.
     fn set_variables(&self, job: &mut JobDescription, options: &mut Options) {
         for (name, value) in self.command.variables.iter().cloned() {
             match value.into_string() {

@@ -163,7 +163,6 @@ pub(super) fn of_cancelled(
         let Some(why) = error.into_reason() else { break };
         match smaller {
             Some(bytes) => size_limit = Some(SizeLimit { bytes, why, is_exceeded: false }),
-            // The task may have replaced its standard error file.
             None => folder.explain(&format!("files of this cancelled attempt are not kept: {why}")),
         }
     }
