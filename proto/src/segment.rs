@@ -33,6 +33,9 @@ pub const TREE_OUTPUT: &[u8] = b"stdout/outputs";
 /// the task's files do not see it.
 pub const NOTICES_OUTPUT: &[u8] = b".remuda-notices";
 
+/// Its mode, which tells it from a task's own file of that name in the results of earlier releases.
+pub const NOTICES_MODE: u16 = 0o445;
+
 /// The beginning of each line by which a worker says in a task's standard error why it is not done.
 /// Workers up to 0.5.0 have stored their notices in such lines too.
 pub const NOTICE_PREFIX: &str = "remuda: ";
@@ -160,6 +163,12 @@ pub enum OutputContent {
 }
 
 impl Output {
+    /// Returns true for the output [`NOTICES_OUTPUT`].
+    #[must_use]
+    pub fn is_notices(&self) -> bool {
+        self.mode == NOTICES_MODE && self.name == NOTICES_OUTPUT
+    }
+
     /// Returns the number of bytes that the output takes in a segment.
     #[must_use]
     pub fn packed_bytes(&self) -> usize {

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use proto::segment::CHANGED_PROGRAM;
-use proto::segment::{NOTICE_PREFIX, NOTICES_OUTPUT, Output, OutputContent};
+use proto::segment::{NOTICE_PREFIX, Output, OutputContent};
 
 use super::Notes;
 use super::catalogue::Code;
@@ -39,7 +39,7 @@ pub(crate) fn last_notices(stderr: &[u8]) -> impl Iterator<Item = Cow<'_, str>> 
 pub(crate) fn notices_among(outputs: &[Output]) -> Notes {
     let mut notes = Notes::default();
     if let Some(OutputContent::Packed(lines)) =
-        outputs.iter().find(|output| output.name == NOTICES_OUTPUT).map(|output| &output.content)
+        outputs.iter().find(|output| output.is_notices()).map(|output| &output.content)
     {
         for line in String::from_utf8_lossy(lines).lines() {
             let (code, text) = read_notice(line);

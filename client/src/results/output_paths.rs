@@ -1,6 +1,6 @@
 //! Selects the outputs of a task by their path.
 
-use proto::segment::{NOTICES_OUTPUT, Output, OutputContent, OutputRef, Section, TaskOutputs};
+use proto::segment::{Output, OutputContent, OutputRef, Section, TaskOutputs};
 use proto::status::OutputKind;
 
 /// Returns the path of an output within its task: the file name, or the name of the stream.
@@ -94,7 +94,7 @@ pub(crate) fn all_with_notices(sections: &[Section<'_>]) -> Vec<TaskOutputs> {
 
 /// Returns stored outputs without the workers' notices.
 pub(crate) fn as_written(mut tasks: Vec<TaskOutputs>) -> Vec<TaskOutputs> {
-    tasks.iter_mut().for_each(|task| task.outputs.retain(|it| it.name != NOTICES_OUTPUT));
+    tasks.iter_mut().for_each(|task| task.outputs.retain(|it| !it.is_notices()));
     tasks.retain(|task| !task.outputs.is_empty());
     tasks
 }

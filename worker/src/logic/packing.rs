@@ -99,7 +99,7 @@ pub(crate) fn notices_output(notices: &[String]) -> Output {
     Output {
         kind: OutputKind::File,
         name: NOTICES_OUTPUT.to_vec(),
-        mode: 0o644,
+        mode: segment::NOTICES_MODE,
         is_cut: false,
         content: OutputContent::Packed(lines.into_bytes()),
     }
