@@ -14,7 +14,7 @@ use rustix::process::Pid;
 use super::processes;
 
 /// A program may have started a server with such a pipe. So readers that have taken all their input must
-/// also compute: this many clock ticks, usually 1 %, in each period.
+/// also start programs, or compute: this many clock ticks, usually 1 %, in each period.
 const PERIOD: Duration = Duration::from_secs(10);
 const WORKING_TICKS: u64 = 10;
 
@@ -27,6 +27,7 @@ pub(super) struct Substitutions {
     look_due: Instant,
     worked_at: Instant,
     ticks: u64,
+    processes: Vec<Pid>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +41,8 @@ impl Substitutions {
     pub(super) fn find() -> Option<Substitutions> {
         let clock = Clock::start();
         let now = clock.now();
-        let mut found = Substitutions { clock, look_due: now, worked_at: now, ticks: 0 };
+        let mut found =
+            Substitutions { clock, look_due: now, worked_at: now, ticks: 0, processes: Vec::new() };
         found.still_work().then_some(found)
     }
 
@@ -55,7 +57,12 @@ impl Substitutions {
             return false;
         };
         let ticks: u64 = left.iter().map(|process| process.cpu_ticks).sum();
-        if input == Input::Unread || ticks.abs_diff(self.ticks) >= WORKING_TICKS {
+        let processes = Vec::from_iter(left.iter().map(|process| process.pid));
+        if input == Input::Unread
+            || ticks.abs_diff(self.ticks) >= WORKING_TICKS
+            || processes != self.processes
+        {
+            self.processes = processes;
             self.worked_at = now;
             self.ticks = ticks;
         }

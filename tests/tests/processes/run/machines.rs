@@ -90,6 +90,14 @@ fn a_task_lasts_for_its_process_substitution_but_not_for_a_server() {
 }
 
 #[test]
+fn a_substitution_that_only_starts_programs_still_works() {
+    prints(
+        r#"run 'seq 13 > >(xargs -n1 sh -c "sleep 1; echo >>{}")' ::: lines 2>&1; wc -l <lines"#,
+        "13\n",
+    );
+}
+
+#[test]
 fn a_flow_runs_with_the_locks_of_nfs_4() {
     let script = format!(
         "{FLOW}cc -shared -fPIC -o ../nfs.so -x c - <<'END'\n{NFS_FLOCK}\nEND
