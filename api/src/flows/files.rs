@@ -36,6 +36,15 @@ pub(super) struct StoredFiles {
     pub(super) build_files: BTreeSet<String>,
 }
 
+/// Returns the paths that any step names with `include`.
+fn included_paths(steps: &[Step]) -> Result<BTreeSet<String>> {
+    let mut paths = BTreeSet::new();
+    for step in steps {
+        paths.extend(step.spec.keys.list("include")?.iter().map(|path| super::spec::tidy(path)));
+    }
+    Ok(paths)
+}
+
 impl NamedFiles {
     pub(super) fn add(&mut self, folder: &Path, text: &str, is_optional: bool) -> Result<()> {
         if self.cells.contains_key(text) {
@@ -111,9 +120,19 @@ impl NamedFiles {
         let mut imported = imported.into_iter();
         let mut folders = BTreeMap::new();
         let mut files = Vec::new();
-        for cell in cells() {
+        let included = included_paths(steps)?;
+        let with_texts =
+            self.cells.iter().flat_map(|(text, cells)| cells.iter().map(move |cell| (text, cell)));
+        for (text, cell) in with_texts {
             files.extend(match cell {
                 Cell::Empty => None,
+                Cell::Local(path) if included.contains(text) => {
+                    let inside = included
+                        .iter()
+                        .filter_map(|other| other.strip_prefix(text)?.strip_prefix('/'));
+                    let inside = inside.map(PathBuf::from).collect();
+                    Some(RowFile::OfProject { path: path.clone(), included: inside })
+                }
                 Cell::Local(path) => Some(RowFile::Local(path.clone())),
                 Cell::Url(url) => {
                     let name = url.file_name().unwrap_or("download".into()).replace('/', "-");

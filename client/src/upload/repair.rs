@@ -125,12 +125,39 @@ impl Client {
         let from = InputFrom::Local(folder.to_owned());
         let input = DraftInput { name: WORKDIR_INPUT.into(), from, entry: String::new() };
         let extras = Extras { included: included.to_vec(), ..Extras::default() };
+        let options = extras.folder_options(&input);
+        let mut left_out = Vec::new();
         let (stored, mut notes) =
-            self.put_tree_with(folder, &extras.folder_options(&input), &mut |_| {})?;
+            self.put_tree_naming(folder, &options, &mut |_| {}, &mut left_out)?;
+        self.refuse_missing_entries::<E>(draft, &left_out)?;
         set_folder(draft, stored.pointer);
         draft.labels.workdir = full_path(folder);
         notes.extend(old_outputs::note(&draft.description.outputs, &draft.options, Some(folder)));
         Ok(notes)
+    }
+
+    /// Fails if the job's stored folder has one of these entries. The retried tasks would differ in silence.
+    fn refuse_missing_entries<E>(&self, draft: &RetryDraft, left_out: &[PathBuf]) -> Result<(), E>
+    where
+        E: From<ClientError> + From<DraftError>,
+    {
+        let stored = draft.description.inputs.iter().find(|input| input.name == WORKDIR_INPUT);
+        let Some(&InputSource::Tree { tree, length }) = stored.map(|input| &input.source) else {
+            return Ok(());
+        };
+        for path in left_out {
+            let folder = Pointer { is_tree: true, file: tree, length };
+            match self.resolve(folder, path.as_os_str().as_bytes()) {
+                Err(ClientError::NoEntry { .. }) => {}
+                Err(error) => return Err(error.into()),
+                Ok(_) => {
+                    let text = format!("the job's folder has {path:?}, which the retry would lack");
+                    let hint = "name it with --include, or move it out of the folder";
+                    return Err(DraftError::from(Invalid::new(text, hint)).into());
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Finds a local program as a submission does: in the folder in which tasks start, if they have one.

@@ -74,9 +74,21 @@ impl Client {
         options: &FolderOptions,
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<(Stored, Vec<String>), ClientError> {
+        self.put_tree_naming(path, options, progress, &mut Vec::new())
+    }
+
+    /// Also gives the paths of the hidden entries and keys that are left out.
+    pub(crate) fn put_tree_naming(
+        &self,
+        path: &Path,
+        options: &FolderOptions,
+        progress: &mut dyn FnMut(TreeProgress),
+        left_out: &mut Vec<PathBuf>,
+    ) -> Result<(Stored, Vec<String>), ClientError> {
         let mut storing = TreeUpload::new(self, progress);
         storing.may_change = options.included.iter().map(|inside| path.join(inside)).collect();
         let (root, notes) = walk(path, options, &mut storing)?;
+        left_out.append(&mut storing.left_out);
         Ok((storing.finish(path, &root)?, notes))
     }
 }
@@ -104,9 +116,14 @@ pub(super) struct TreeUpload<'a> {
     /// A file below one of these paths that changes meanwhile is only listed in `changed`. All are below the empty one.
     may_change: Vec<PathBuf>,
     changed: Vec<String>,
+    left_out: Vec<PathBuf>,
 }
 
 impl Visitor for TreeUpload<'_> {
+    fn left_out(&mut self, inside: &Path) {
+        self.left_out.push(inside.to_owned());
+    }
+
     /// Stores a large subfolder as tree files at once, so that its listing need not stay in memory.
     /// Small flat folders skip the check; encoding the parent splits them in the same way.
     fn folder(&mut self, path: &Path, folder: Folder) -> Result<Node, ClientError> {
@@ -156,6 +173,7 @@ impl<'a> TreeUpload<'a> {
             window: Window::new(),
             may_change: Vec::new(),
             changed: Vec::new(),
+            left_out: Vec::new(),
         }
     }
 

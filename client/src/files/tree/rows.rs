@@ -21,6 +21,8 @@ use crate::error::ClientError;
 pub enum RowFile {
     /// One of this machine.
     Local(PathBuf),
+    /// The same, but a folder is stored like a working folder that includes these paths.
+    OfProject { path: PathBuf, included: Vec<PathBuf> },
     /// One that is stored, with the name that its task sees.
     Stored(Entry),
 }
@@ -49,7 +51,7 @@ impl Client {
                         new.insert(entry).clone()
                     }
                 }),
-                Some(RowFile::Stored(entry)) => Some(entry),
+                Some(other) => Some(entry_of(other, &options, &mut storing, &mut notes)?),
                 None => None,
             };
             let node = Node::Folder(Folder::new(Vec::from_iter(entry))?);
@@ -70,10 +72,8 @@ impl Client {
         let mut notes = Vec::new();
         let mut stored = Vec::new();
         for file in files {
-            let Entry { name, mode, node, .. } = match file {
-                RowFile::Local(path) => local_entry(&path, &options, &mut storing, &mut notes)?,
-                RowFile::Stored(entry) => entry,
-            };
+            let Entry { name, mode, node, .. } =
+                entry_of(file, &options, &mut storing, &mut notes)?;
             let Pointer { is_tree, file, length } = match node {
                 Node::File { file, length } => Pointer { is_tree: false, file, length },
                 Node::Tree { tree, length } => Pointer { is_tree: true, file: tree, length },
@@ -88,6 +88,23 @@ impl Client {
         }
         storing.finish(Path::new("the inputs"), &Folder::new(Vec::new())?)?;
         Ok((stored, notes))
+    }
+}
+
+fn entry_of(
+    file: RowFile,
+    options: &FolderOptions,
+    storing: &mut TreeUpload<'_>,
+    notes: &mut Vec<String>,
+) -> Result<Entry, ClientError> {
+    match file {
+        RowFile::Local(path) => local_entry(&path, options, storing, notes),
+        RowFile::OfProject { path, included } => {
+            let mut options = options.clone();
+            options.set_workdir(&included);
+            local_entry(&path, &options, storing, notes)
+        }
+        RowFile::Stored(entry) => Ok(entry),
     }
 }
 

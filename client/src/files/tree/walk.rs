@@ -66,6 +66,8 @@ pub(crate) trait Visitor {
     fn file(&mut self, path: &Path, length: u64) -> Result<(FileId, u64), ClientError>;
     /// Returns the node of a complete sub-folder.
     fn folder(&mut self, path: &Path, folder: Folder) -> Result<Node, ClientError>;
+    /// Hears of a hidden entry or key that a working folder leaves out.
+    fn left_out(&mut self, _inside: &Path) {}
 }
 
 /// Walks a folder. Returns its listing, and notes for the user.
@@ -168,6 +170,7 @@ impl Walk<'_> {
                 inside: at.inside.join(&name),
             };
             if self.stays_here(&inner) {
+                self.visitor.left_out(&inner.inside);
                 self.kept.push(format!("{:?}", inner.inside));
                 continue;
             }
@@ -198,9 +201,27 @@ impl Walk<'_> {
         if is_hidden && !included.iter().any(|path| at.inside.starts_with(path)) {
             return true;
         }
+        if self.leads_to_hidden(at) {
+            return true;
+        }
         // The upload reports a file that cannot be read.
         let has_key = |file| has_private_key(file).unwrap_or(false);
         is_key_folder(&at.inside) || open_regular(&at.path).is_some_and(has_key)
+    }
+
+    /// Returns true for a link that would bring a hidden entry from elsewhere, such as `~/.netrc`.
+    fn leads_to_hidden(&self, at: &EntryPaths) -> bool {
+        if self.options.links == Links::Keep || !at.path.is_symlink() {
+            return false;
+        }
+        let Ok(target) = at.path.canonicalize() else { return false };
+        if self.roots.iter().any(|root| target.starts_with(&root.real)) {
+            return false;
+        }
+        // The working folder itself may lie in a hidden one.
+        let mut beyond =
+            target.ancestors().take_while(|path| !self.roots[0].real.starts_with(path));
+        beyond.any(|path| path.file_name().is_some_and(|name| name.as_bytes().starts_with(b".")))
     }
 
     fn node(

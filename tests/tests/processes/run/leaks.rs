@@ -41,9 +41,23 @@ fn a_working_folder_leaves_out_keys_and_its_hidden_entries_unless_they_are_inclu
         list() { remuda "$@" --wait --workdir . -- sh -c 'find . -type f | sort | xargs; false' >/dev/null 2>$TOP/said || remuda logs last --stdout; }
         list submit; stored; grep -o '"[^"]*"' $TOP/said | head -3 | xargs
         list submit --include ./.config/a --include in/pem
-        list retry --failed last --include .env
+        remuda retry --failed last --workdir . || echo $?
+        list retry --failed last --include .env --include .config/a --include in/pem
         remuda submit --workdir . --include .none -- true || echo refused; remuda submit --include .env -- true || echo $?"#,
-        "./in/.inner\nMARKinner\n.config .env in/.ssh\n./.config/a ./in/.inner ./in/pem\n./.env ./in/.inner\nrefused\n2\n",
+        "./in/.inner\nMARKinner\n.config .env in/.ssh\n./.config/a ./in/.inner ./in/pem\n2\n./.config/a ./.env ./in/.inner ./in/pem\nrefused\n2\n",
+    );
+}
+
+#[test]
+fn no_link_and_no_included_folder_of_a_flow_takes_hidden_entries_or_keys_along() {
+    prints(
+        r#"mkdir ../.aws ../data w; echo MARKaws >../.aws/keys; echo MARKdata >../data/a
+        ln -s ../../.aws ../../data w; mv w/.aws w/aws; ln -s ../../.aws/keys w/keys
+        submit --workdir w -- ls; remuda logs last --stdout
+        mkdir code; echo MARKenv >code/.env; echo MARKnamed >code/.named; key pem >code/id; touch code/a
+        printf '%s\n' 'flow="f"' '[[job]]' 'name="a"' 'include=["code", "code/.named"]' 'shell="ls -A code"' 'get="stdout=out"' >f.toml
+        remuda run --file f.toml; LC_ALL=C sort out | xargs; stored"#,
+        "data\n.named a\nMARKdata MARKnamed\n",
     );
 }
 
