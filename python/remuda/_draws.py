@@ -21,6 +21,9 @@ _GLOBAL_CHECKS = 100
 
 _MODULES = ("random", "numpy.random")
 
+# The classes whose state changes with a draw or a spawn.
+_OF_NUMPY = ("Generator", "RandomState", "BitGenerator", "SeedSequence")
+
 _RECIPE = (
     "Give each call a seed of its own: map over numpy.random.SeedSequence(SEED).spawn(COUNT), and "
     "begin the call with numpy.random.default_rng(seed)"
@@ -37,8 +40,8 @@ def is_generator(kind: type) -> bool:
     for owner in kind.__mro__:
         if owner.__module__ == "random":
             return owner.__name__ == "Random"
-        if owner.__module__.startswith("numpy.random."):
-            return owner.__name__ in ("Generator", "RandomState")
+        if owner.__module__.startswith("numpy.random.") and owner.__name__ in _OF_NUMPY:
+            return True
     return False
 
 
@@ -85,6 +88,11 @@ def watched(generator: Any) -> tuple[Any, ...]:
 def _load(generator: Any, states: list[Any]) -> None:
     if states and states[0] is not None:
         generator.__setstate__(states[0])
+    # Its state includes those of its parts, which were loaded just before.
+    bits = getattr(generator, "bit_generator", getattr(generator, "_bit_generator", generator))
+    parts = (bits, getattr(bits, "_seed_seq", None))
+    while loaded and any(loaded[-1] is part for part in parts):
+        loaded.pop()
     loaded.append(generator)
 
 
@@ -92,6 +100,8 @@ def _set_back(generator: Any, pickled: bytes) -> None:
     before = pickle.loads(pickled)
     if hasattr(generator, "bit_generator"):
         generator.bit_generator.state = before.bit_generator.state
+    elif hasattr(generator, "random_raw"):
+        generator.state = before.state
     else:
         generator.__setstate__(before.__reduce__()[2])
 

@@ -326,4 +326,8 @@ def _watched(function: Callable[..., Any], args: Any, kwargs: dict[str, Any]) ->
 
 def _refuse(draws: dict[str, str]) -> None:
     for code, text in draws.items():
-        _differences.refuse(code, text)
+        if code == "copied_value":
+            _differences.refuse(code, text)
+        else:
+            # Only the script's text suggests that it has seeded the global generator.
+            _notices.note_once(code, text)

@@ -345,17 +345,24 @@ def test_a_draw_from_a_copied_generator_raises_unless_the_script_waives_that(scr
         # The first copy gives the numbers that the script would get.
         assert drawn(lambda it: it.random(), [generator] * 40)[0][:39] == refused[1:]
     assert drawn(noise.draw)[0] == refused
+    bits, seeds = np.random.PCG64(1), np.random.SeedSequence(1)
+    assert drawn(lambda _: np.random.Generator(bits).random())[0] == refused
+    assert drawn(lambda _: np.random.default_rng(seeds.spawn(1)[0]).random())[0] == refused
+    assert drawn(lambda n: np.random.default_rng(seeds).random(n).size)[:2] == ([], 40)
     """
     scripts.run(DRAWS + text)
 
 
-def test_a_seed_of_the_script_that_calls_do_not_have_raises(scripts):
+def test_a_seed_of_the_script_that_calls_do_not_have_gives_a_warning(scripts):
     text = """
     np.random.seed(0)
     def own(n):
         np.random.seed(n)
         return np.random.rand()
-    assert drawn(lambda _: np.random.rand())[0] == ["other_value"] * 40
+    with warnings.catch_warnings(record=True) as warned:
+        warnings.simplefilter("always")
+        assert drawn(lambda _: np.random.rand())[:2] == ([], 40)
+    assert {it.message.code for it in warned} == {"other_value"}
     assert drawn(own) == ([], 40, list(map(own, range(40))))
     assert drawn(abs)[0] == []
     """
