@@ -292,7 +292,7 @@ fn a_likely_mistake_gets_a_note_but_the_job_is_accepted() {
     let cluster = Cluster::start(IDLE);
     for (arguments, said) in [
         (&["--", "echo", "a {line}"][..], "note: [unfilled_placeholder]"),
-        (&["--cpus", "2", "--", "true"], "note: [too_few_nodes]"),
+        (&["--cpus", "2", "--", "true"], "note: [too_large]"),
         (&["--cpus", "0.5", "--", "true"], ""),
     ] {
         let found = cluster.run(&[&["submit"], arguments].concat());
