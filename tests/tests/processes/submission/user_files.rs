@@ -165,7 +165,7 @@ fn a_file_that_changes_during_its_upload_is_refused() {
     let mut options = FolderOptions::default();
     let refused = client.put_tree_with(&folder, &options, &mut |_| grow());
     assert!(node::log::chain(&refused.unwrap_err()).contains("it changed during the upload"));
-    options.set_workdir(&["a".into()]);
+    options.set_workdir(&[]);
     assert!(client.put_tree_with(&folder, &options, &mut |_| grow()).is_err());
     options.set_workdir(&["a".into(), "./b".into()]);
     client.put_tree_with(&folder, &options, &mut |_| grow()).unwrap();
