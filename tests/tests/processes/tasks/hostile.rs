@@ -473,7 +473,8 @@ fn tasks_that_use_up_bytes_or_inodes_fail_and_their_neighbour_gets_done() {
         return;
     }
     let (cluster, reported) = workerless();
-    let disk = SmallDisk::mount(cluster.place().join("disk"), "128m,nr_inodes=5000");
+    // It also holds a copy of the program, if tasks cannot reach the checkout.
+    let disk = SmallDisk::mount(cluster.place().join("disk"), "256m,nr_inodes=5000");
     let worker = Worker::start(&cluster, &disk.folder().join("worker"), "slots = 5", None);
     let writes = format!("set -e; until test -e {reported}/go; do echo >f; rm f; sleep 0.02; done");
     let quiet = submit(&cluster, &[], &writes);
