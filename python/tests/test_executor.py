@@ -12,8 +12,10 @@ CPython's classes that are not run here, and why:
 import gc
 import importlib
 import os
+import pathlib
 import re
 import sys
+import tempfile
 import time
 
 import calls
@@ -100,6 +102,18 @@ class TestAsCompleted(Case, cpython("AsCompletedTests")):
 class TestShutdown(Case, cpython("ExecutorShutdownTest")):
     # An atexit handler may still submit calls here.
     test_submit_after_interpreter_shutdown = None
+
+    # It races its own loop of `submit` against short sleeps, so it needs a quiet machine.
+    test_cancel_futures = pytest.mark.slow(cpython("ExecutorShutdownTest").test_cancel_futures)
+
+    def test_shutdown_cancels_exactly_the_calls_that_wait(self):
+        with tempfile.TemporaryDirectory() as folder:
+            gate = pathlib.Path(folder, "go")
+            futures = [self.executor.submit(calls.wait_for, gate, n) for n in range(50)]
+            self.executor.shutdown(wait=False, cancel_futures=True)
+            gate.touch()
+            assert [future.result(60) for future in futures[:4]] == [0, 1, 2, 3]
+            assert all(future.cancelled() for future in futures[4:])
 
     @pytest.fixture(autouse=True)
     def with_our_executor(self, monkeypatch, scripts):
