@@ -67,13 +67,20 @@ fn up_and_down_delete_only_what_is_known_to_be_needless() {
 }
 
 #[test]
+fn a_further_disk_must_exist_and_be_another_one() {
+    let script = r#"
+        up() { remuda up only --ssh "sh $PWD/ssh" --data /run/disk/data "$@" >said 2>&1; }
+        up --disk /run/disk/absent || grep -o 'is no folder' said
+        mkdir plain; up --disk /run/disk/plain || grep -o 'has a storage node already' said"#;
+    prints(&format!("{HOST}{script}"), "is no folder\nhas a storage node already\n");
+}
+
+#[test]
 fn each_further_disk_has_a_storage_node_and_is_given_up_only_on_request() {
     let script = r#"
-        mkdir a b 'first disk' second plain; mount --bind 'first disk' /run/disk/a; mount --bind second /run/disk/b
+        mkdir a b 'first disk' second; mount --bind 'first disk' /run/disk/a; mount --bind second /run/disk/b
         up() { remuda up only --ssh "sh $PWD/ssh" --data /run/disk/data "$@" >said 2>&1; }
         stores() { remuda nodes | grep -c '^storage'; }
-        up --disk /run/disk/absent || grep -o 'is no folder' said
-        up --disk /run/disk/plain || grep -o 'has a storage node already' said
         up --disk /run/disk/a || cat said; export REMUDA_CLUSTER=$PWD/.config/remuda/default.toml; stores
         mkdir files; for n in {1..30}; do head -c 99999 /dev/urandom >files/$n; done
         remuda put --replicas 2 files files >said 2>&1
@@ -83,7 +90,7 @@ fn each_further_disk_has_a_storage_node_and_is_given_up_only_on_request() {
         mount --bind 'first disk' /run/disk/a; rm -r /run/disk/a/cluster-default
         up || cat said; stores; remuda get name:files back >said 2>&1; diff -r files back
         remuda down --purge; find 'first disk' second -mindepth 1"#;
-    let wanted = "is no folder\nhas a storage node already\n2\n3\n1 of 1 hosts are stopped\n\
+    let wanted = "2\n3\n1 of 1 hosts are stopped\n\
                   mount /run/disk/a;\n3\n1 of 1 hosts are purged\n";
     prints(&format!("{HOST}{script}"), wanted);
 }
