@@ -150,18 +150,15 @@ impl Client {
     }
 
     fn notices_in(&self, outputs: &[Output]) -> Result<Vec<Notice>, ClientError> {
-        let beside = notices_among(outputs);
-        let Some(stderr) = stderr_among(outputs).filter(|_| beside.texts().is_empty()) else {
-            let notice = |(code, text): (Code, &str)| Notice { text: plain(text.as_bytes()), code };
-            return Ok(beside.coded().map(notice).collect());
-        };
+        let notice = |(code, text): (Code, &str)| Notice { text: plain(text.as_bytes()), code };
+        if outputs.iter().any(Output::is_notices) {
+            return Ok(notices_among(outputs).coded().map(notice).collect());
+        }
+        // Workers up to 0.5.0 have stored them in the standard error.
+        let Some(stderr) = stderr_among(outputs) else { return Ok(Vec::new()) };
         let start = output_length(stderr).saturating_sub(END_BYTES);
         let end = self.read_output_piece(stderr, start)?;
-        let notices = last_notices(&end).map(|line| {
-            let (code, text) = read_notice(&line);
-            Notice { text: plain(text.as_bytes()), code }
-        });
-        Ok(notices.collect())
+        Ok(last_notices(&end).map(|line| notice(read_notice(&line))).collect())
     }
 
     fn tally(&self, whole: &Lineage) -> Result<Tally, ClientError> {
