@@ -15,6 +15,10 @@ pub const PREFIX: &[u8] = b"name/";
 /// The key that pauses garbage collection while it exists. A restore sets it.
 pub const PAUSED_KEY: &[u8] = b"setting/deletion_paused";
 
+/// The key with the round of garbage collection in which the last upload without a name has ended, as a
+/// decimal number. A shortage of space does not shorten that round or the next.
+pub const UNNAMED_ROUND_KEY: &[u8] = b"upload/unnamed_round";
+
 const VERSION: u8 = 1;
 const FILE: u8 = 1;
 const TREE: u8 = 2;

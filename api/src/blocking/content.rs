@@ -49,7 +49,7 @@ impl Cluster {
     }
 
     /// Stores all that `from` gives as a file, and points a name at it. After an error, the name is
-    /// unchanged. Without a name, the file may be deleted after an hour, or when space is short, unless a job uses it.
+    /// unchanged. Without a name, the file may be deleted after an hour unless a job uses it.
     pub fn put_from(
         &self,
         from: &mut dyn Read,
@@ -76,6 +76,8 @@ impl Cluster {
                 if is_executable { 0o755 } else { 0o644 },
                 report.stamp,
             )?;
+        } else {
+            client.spare_unnamed(report.stamp)?;
         }
         Ok(Stored { file: pointer.file.to_uuid(), notes: Vec::new() })
     }

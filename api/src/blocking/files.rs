@@ -59,6 +59,8 @@ impl Cluster {
         };
         if let Some(name) = name {
             client.set_name_as(name, pointer, (metadata.mode() & 0o777) as u16, report.stamp)?;
+        } else {
+            client.spare_unnamed(report.stamp)?;
         }
         notes.extend(already_stored(&report));
         notes.extend(client::too_few_nodes(*replica_count, report.replica_count));

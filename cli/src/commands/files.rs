@@ -88,7 +88,7 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     } else {
         output::note(
             Code::UnnamedUpload,
-            "no name or job uses it yet; it may be deleted after an hour or when space is short, unless you \
+            "no name or job uses it yet; it may be deleted after an hour, unless you \
                 name it (remuda put PATH NAME) or use it as the input of a job",
         );
     }

@@ -61,6 +61,14 @@ impl Client {
         }
     }
 
+    /// Keeps the data that was just stored without a name for a period of garbage collection, also if space is short.
+    pub fn spare_unnamed(&self, stored_round: u64) -> Result<(), ClientError> {
+        let round = self.ring()?.sweep_round.to_string();
+        let write =
+            Write { key: name::UNNAMED_ROUND_KEY.to_vec(), value: Some(round.into_bytes()) };
+        self.transact_stored(Vec::new(), vec![write], stored_round).map(drop)
+    }
+
     /// Looks up the target of a name.
     ///
     /// # Errors

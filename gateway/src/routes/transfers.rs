@@ -18,7 +18,7 @@ use crate::route::{Pace, Right, Route};
 struct NewImport {
     /// An `s3://`, `https://` or `docker://` URL.
     url: String,
-    /// Without a name, the data may be deleted after an hour, or when space is short, unless a job uses it.
+    /// Without a name, the data may be deleted after an hour unless a job uses it.
     name: Option<String>,
     #[schemars(range(max = 5))]
     replicas: Option<u8>,

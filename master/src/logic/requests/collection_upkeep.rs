@@ -1,7 +1,9 @@
 //! Lets the leader begin the rounds of garbage collection, and the checks between them.
 
 use node::logic::network::Sender;
+use proto::limits::STAMP_ROUNDS;
 use proto::messages::sweep::{RoomClaim, RoomClaimed, UploadHeld, UploadHold};
+use proto::name::UNNAMED_ROUND_KEY;
 use proto::record::{Record, RecordError, encode};
 use proto::time::{Duration, Instant};
 
@@ -135,7 +137,7 @@ impl Master {
             // Rounds in quick succession would only fail in the same way.
             (FIRST_BACKOFF_US << count.min(16)).min(period_us)
         } else if self.storage.shortage.hurries(collections.round()) {
-            0
+            if has_fresh_upload(cluster) { period_us } else { 0 }
         } else if cluster.access.people.values().any(|it| it.byte_limit > 0) {
             // Only garbage collection counts the bytes of owners.
             period_us
@@ -157,4 +159,10 @@ impl Master {
             || self.storage.is_collected(&cluster.rings, last);
         is_collected && self.upload_holds.allow(now, round)
     }
+}
+
+/// Returns true while only its stamp keeps the last upload without a name.
+fn has_fresh_upload(cluster: &Cluster) -> bool {
+    let stamp = cluster.setting(UNNAMED_ROUND_KEY, 0);
+    stamp > 0 && stamp.saturating_add(STAMP_ROUNDS) > cluster.collections.round()
 }

@@ -44,6 +44,19 @@ fn a_node_keeps_to_its_capacity_and_removed_data_gives_way() {
 }
 
 #[test]
+fn a_shortage_leaves_an_upload_without_a_name_its_period() {
+    let mut lab = Lab::without_storage(Equipment::default());
+    lab.serve("storage-1", "REMUDA_STORAGE_CAPACITY_BYTES=41943040");
+    lab.site.await_ok("remuda df | grep -w ok");
+    lab.site.ok("for it in a b; do head -c 25M /dev/urandom >$it; done; remuda put a a");
+    lab.site.ok("echo new >new; remuda put new >unnamed; remuda rm a; ! remuda put b b");
+    // Hurried rounds would delete it within this time.
+    lab.site.prints("sleep 20; remuda cat $(cat unnamed)", "new\n");
+    lab.site.ok("remuda cluster setting sweep_period_s 2");
+    lab.site.await_ok("remuda put b b");
+}
+
+#[test]
 fn a_full_node_costs_no_undo_while_others_have_room() {
     let mut lab = Lab::start(2, Equipment::default());
     lab.serve("storage-3", "REMUDA_STORAGE_CAPACITY_BYTES=1048576");
