@@ -16,7 +16,7 @@ use proto::description::input_placeholder;
 
 pub use self::text::FOLDER;
 use self::text::{after, has_flag, has_letter};
-use crate::pattern::Pattern;
+use template::pattern::Pattern;
 
 /// The short flags of GNU tar that take a value.
 const TAR_VALUE_FLAGS: [char; 13] =

@@ -4,7 +4,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use node::pattern::{Pattern, escape};
+use template::pattern::{Pattern, escape};
 
 use crate::paths::without_dots;
 

@@ -43,7 +43,7 @@ fn appended_names(text: &str) -> impl Iterator<Item = String> {
         let mut is_quoted = false;
         let word = String::from_iter(rest.trim_start().chars().take_while(|letter| {
             is_quoted ^= "'\"".contains(*letter);
-            is_quoted || !u8::try_from(*letter).is_ok_and(node::shell::ends_word)
+            is_quoted || !u8::try_from(*letter).is_ok_and(template::shell::ends_word)
         }));
         word.rsplit('/').next().unwrap_or_default().replace(['\'', '"'], "")
     })

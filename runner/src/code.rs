@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use node::input_walks::is_recursive;
-use node::shell::ends_word;
+use template::shell::ends_word;
 
 pub(crate) struct Code {
     /// `None` for the command and its functions.
@@ -24,7 +24,7 @@ impl Code {
 
     /// Leaves out the comments.
     pub(crate) fn lines(&self) -> impl Iterator<Item = &str> {
-        node::shell::lines_without_comments(&self.text)
+        template::shell::lines_without_comments(&self.text)
     }
 
     pub(crate) fn words(&self) -> impl Iterator<Item = &str> {

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use node::shell;
+use template::shell;
 use terminal::failure::Failure;
 
 use crate::flags::Run;

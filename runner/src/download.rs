@@ -17,7 +17,7 @@ use std::path::{Component, Path, PathBuf};
 
 use client::{Client, ClientError, Partial, umask};
 use node::files::set_time;
-use node::pattern::Pattern;
+use template::pattern::Pattern;
 use proto::description::MIRROR_ROOT;
 use proto::ids::{FileId, JobId};
 use proto::mirror::{MirrorReport, REPORT_OUTPUT};

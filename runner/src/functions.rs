@@ -27,7 +27,7 @@ pub(crate) fn named_in(mut texts: Vec<Vec<u8>>) -> BTreeMap<String, OsString> {
     let mut found = BTreeMap::new();
     while let Some(text) = texts.pop() {
         for (variable, definition) in
-            text.split(|byte| !node::shell::is_plain(&[*byte])).filter_map(find)
+            text.split(|byte| !template::shell::is_plain(&[*byte])).filter_map(find)
         {
             if found.insert(variable, definition.clone()).is_none() {
                 texts.push(definition.as_bytes().to_vec());

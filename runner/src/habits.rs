@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use node::shell;
+use template::shell;
 use proto::description::SLOT_VARIABLE;
 use terminal::failure::Failure;
 

@@ -5,8 +5,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use node::pattern::Pattern;
-use node::shell::FileWords;
+use template::pattern::Pattern;
+use template::shell::FileWords;
 
 use crate::paths::{is_hidden, is_of_kernel, is_of_worker, relative};
 use crate::patterns::{folder_above_in, shell_patterns, without_lists};
@@ -51,7 +51,7 @@ impl Named {
 pub(crate) fn is_path(value: &[u8]) -> bool {
     let path = Path::new(OsStr::from_bytes(value));
     let is_data_folder = |folder: &Path| folder != "/" && !is_of_worker(folder) && folder.is_dir();
-    let mut words = value.split(|byte| node::shell::ends_word(*byte)).map(OsStr::from_bytes);
+    let mut words = value.split(|byte| template::shell::ends_word(*byte)).map(OsStr::from_bytes);
     path.exists()
         || path.parent().is_some_and(is_data_folder)
             && !words.next().is_some_and(|first| Path::new(first).is_file())
@@ -119,7 +119,7 @@ pub(crate) fn named_in_task(
     }
     let patterns = patterns.iter().flat_map(|pattern| without_lists(pattern));
     paths.extend(patterns.map(|pattern| OsStr::from_bytes(&pattern).into()));
-    if words.iter().any(|word| node::shell::changes_folder(word)) {
+    if words.iter().any(|word| template::shell::changes_folder(word)) {
         paths.extend(meanings_after_cd(&paths, &folders, items));
     }
     let paths = paths.iter().filter(|path| path.is_relative());
@@ -186,7 +186,7 @@ fn parts_of<'a>(words: &'a [Vec<u8>], of_shell: &'a FileWords) -> Vec<&'a [u8]> 
 
 /// Returns true for a byte that parts the words of most languages.
 fn is_separator(byte: u8) -> bool {
-    node::shell::ends_word(byte) || b"'\"=".contains(&byte)
+    template::shell::ends_word(byte) || b"'\"=".contains(&byte)
 }
 
 /// Returns the paths to other folders in words such as `--in=../year=2020/a` and `open("../my data/a")`.

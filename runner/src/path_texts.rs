@@ -3,7 +3,7 @@
 //! An absolute item has another spelling in a mirror. It leads to the same file, but `cut -d/ -f3` and
 //! `${f%%.*}` give another text for it.
 
-use node::shell::is_of_name;
+use template::shell::is_of_name;
 
 use crate::code::words_from_program;
 
@@ -25,7 +25,7 @@ pub(crate) fn is_used_as_text(before: &str, after: &str) -> bool {
 
 /// Returns true if a script uses its first argument in such a way.
 pub(crate) fn uses_argument_as_text(script: &str) -> bool {
-    let text = Vec::from_iter(node::shell::lines_without_comments(script)).join("\n");
+    let text = Vec::from_iter(template::shell::lines_without_comments(script)).join("\n");
     ["1", "@"].into_iter().any(|name| uses_variable_as_text(&text, name))
 }
 

@@ -5,8 +5,8 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use node::pattern::{Pattern, expand_braces};
-use node::shell::FileWords;
+use template::pattern::{Pattern, expand_braces};
+use template::shell::FileWords;
 
 use crate::paths::is_hidden;
 use crate::template::START_VARIABLE;
@@ -99,7 +99,7 @@ fn is_pattern(part: &OsStr) -> bool {
 
 /// Returns true for a pattern such as `.env*`. A mere `.*` names nothing, and is mostly a regular expression.
 fn names_hidden(part: &OsStr) -> bool {
-    matches!(part.as_bytes(), [b'.', next, ..] if node::shell::is_of_name(*next))
+    matches!(part.as_bytes(), [b'.', next, ..] if template::shell::is_of_name(*next))
 }
 
 /// Returns a pattern that matches all that one part of a path may mean.

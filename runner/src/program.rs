@@ -55,7 +55,7 @@ pub(crate) fn hint_for_unknown(flags: &Run) -> Option<String> {
     }
     let name = String::from_utf8(word.strip_suffix(b" {}").unwrap_or(&word).to_vec())
         .ok()
-        .filter(|name| name.bytes().all(node::shell::is_of_name))?;
+        .filter(|name| name.bytes().all(template::shell::is_of_name))?;
     let path = std::env::var_os("PATH")?;
     let is_known = flags.image.is_some()
         || flags.conda.is_some()
@@ -135,7 +135,7 @@ pub(crate) fn refuse_absolute_search(
 /// Returns a venv that travels with the tasks, if the command or its scripts may activate it.
 fn activated_venv(flags: &Run, command: &CommandCode) -> Option<PathBuf> {
     let text = Vec::from_iter(command.shell_texts()).join("\n").replace(['"', '\''], "");
-    let lines = node::shell::lines_without_comments(&text);
+    let lines = template::shell::lines_without_comments(&text);
     let mut commands = lines.flat_map(|line| line.split([';', '&', '|']));
     commands.find_map(|command| {
         let (before, _) = command.split_once("/bin/activate")?;

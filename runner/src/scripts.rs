@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use node::shell::{self, Reader};
+use template::shell::{self, Reader};
 
 use crate::code::Code;
 use crate::functions;

@@ -92,7 +92,7 @@ fn template_of(
         is_quoted: flags.quote,
         has_groups: grouping != Grouping::Count(1),
         needs_shell: typed.first().is_some_and(|word| program::needs_shell(word, flags)),
-        changes_folder: is_in_mirror(|text| node::shell::changes_folder(text.as_bytes())),
+        changes_folder: is_in_mirror(|text| template::shell::changes_folder(text.as_bytes())),
         uses_argument_as_text: is_in_mirror(path_texts::uses_argument_as_text),
     };
     Template::parse(&typed, &around)

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use client::Code;
-use node::shell::FileWords;
+use template::shell::FileWords;
 use parking_lot::Mutex;
 use proto::limits::ARGUMENT_BYTES;
 use proto::mirror::{PartialFolders, column_of};

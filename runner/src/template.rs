@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use node::shell::{self, Place, Quoting, Reader, is_of_name};
+use template::shell::{self, Place, Quoting, Reader, is_of_name};
 use terminal::failure::Failure;
 
 use crate::placeholder::{Field, Item, Offer, Placeholder};

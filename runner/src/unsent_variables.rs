@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
-use node::shell::{self, Quoting};
+use template::shell::{self, Quoting};
 use terminal::failure::Failure;
 
 use crate::code::Code;

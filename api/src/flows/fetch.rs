@@ -9,7 +9,7 @@ use std::path::{Component, Path, PathBuf};
 
 use client::{Client, Code, Notes, StepResult, content_id, local_id};
 use node::logic::range_set::RangeSet;
-use node::placeholders::{Values, fill, fill_pattern, names};
+use template::placeholders::{Values, fill, fill_pattern, names};
 use node::text::first_few;
 use proto::flow::Outcome;
 use proto::segment::Output;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use node::placeholders::{self, Values};
+use template::placeholders::{self, Values};
 use toml::de::{DeTable, DeValue};
 use toml::{Table, Value};
 

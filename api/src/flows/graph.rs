@@ -5,7 +5,7 @@ use std::path::{Component, Path};
 use std::sync::Arc;
 
 use client::{Code, Notes};
-use node::placeholders::{Slot, fill, names, slots};
+use template::placeholders::{Slot, fill, names, slots};
 use proto::flow::{INPUTS_FOLDER, InputKind, InputRule, SearchPath};
 
 use super::fetch_record::{self, FetchRecord};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::logic::jobs::Change;
 use client::{Client, Lineage, StepResult};
 use node::logic::ranges::{gaps, joined};
-use node::placeholders::Values;
+use template::placeholders::Values;
 use proto::flow::{self, TaskAddress};
 use proto::ids::{FileId, JobId};
 use proto::tree::{Entry, Folder, Node};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::logic::jobs::Submission;
 use client::{Client, ClientError, PreparedStep, StepDecision, StepJob, StepTask, TaskList};
-use node::placeholders::names;
+use template::placeholders::names;
 use proto::flow::{self, Content, StepPlan, TaskAddress, TaskPlan};
 use proto::ids::FileId;
 use proto::ids::JobId;

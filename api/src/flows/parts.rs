@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use node::placeholders::{Values, fill, names};
+use template::placeholders::{Values, fill, names};
 use proto::flow::{Content, InputKind, Part, StoredFile};
 
 use super::graph::{Graph, ROWS_INPUT};

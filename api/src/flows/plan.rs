@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::{EarlierTasks, NewTask, StepDecision, StepTask, StepTerms};
-use node::placeholders::Values;
+use template::placeholders::Values;
 use proto::digest::Digest;
 use proto::flow::{self, Content, InputKind, Part, StepRules};
 use proto::status::BlockKind;

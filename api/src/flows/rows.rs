@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use client::{Code, Notes};
-use node::placeholders::{self, Values};
+use template::placeholders::{self, Values};
 
 use super::spec::tidy;
 use super::table::{Cell, Column, Role, Table};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use node::placeholders::Values;
+use template::placeholders::Values;
 use proto::description::input_placeholder;
 use toml::{Table, Value};
 
@@ -256,8 +256,8 @@ fn words_of(keys: &Keys) -> Result<Vec<String>> {
     words.extend(keys.list("command")?);
     match keys.text("shell")? {
         Some(text) if words.is_empty() => {
-            node::shell::check_depth(text.as_bytes()).map_err(|why| keys.wrong("shell", &why))?;
-            let script = node::shell::with_checked_lists(&text.replace("\r\n", "\n"));
+            template::shell::check_depth(text.as_bytes()).map_err(|why| keys.wrong("shell", &why))?;
+            let script = template::shell::with_checked_lists(&text.replace("\r\n", "\n"));
             words.extend(SHELL.map(String::from).into_iter().chain([script]));
         }
         None if !words.is_empty() => {}
@@ -269,7 +269,7 @@ fn words_of(keys: &Keys) -> Result<Vec<String>> {
     }
     if keys.has("each-file") {
         for word in &mut words {
-            *word = node::placeholders::fill(word, |name| {
+            *word = template::placeholders::fill(word, |name| {
                 (name == FILE_INPUT).then(|| input_placeholder(name))
             });
         }

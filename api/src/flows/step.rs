@@ -118,8 +118,8 @@ impl Step {
 /// Compares two patterns, by taking each for a path of the other.
 pub(super) fn may_overlap(one: &str, other: &str) -> bool {
     let covers = |pattern: &str, path: &str| {
-        let loose = node::placeholders::fill_pattern(pattern, &Default::default());
-        node::pattern::Pattern::new(&loose).selects(path.as_bytes())
+        let loose = template::placeholders::fill_pattern(pattern, &Default::default());
+        template::pattern::Pattern::new(&loose).selects(path.as_bytes())
     };
     one == other || covers(one, other) || covers(other, one)
 }

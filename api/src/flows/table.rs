@@ -92,7 +92,7 @@ impl Table {
     }
 
     pub(super) fn fill(&self, row: usize, text: &str) -> String {
-        node::placeholders::fill(text, |name| self.value(row, name))
+        template::placeholders::fill(text, |name| self.value(row, name))
     }
 
     pub(super) fn positions(&self, role: Role) -> impl Iterator<Item = usize> {

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use node::pattern::{ALTERNATIVES, expand_braces};
+use template::pattern::{ALTERNATIVES, expand_braces};
 
 use crate::error::{Error, Result};
 

@@ -8,7 +8,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use node::shell::lines_without_comments;
+use template::shell::lines_without_comments;
 
 use crate::command::Input;
 use crate::command::{Command, Identity, Program, Start};

@@ -156,7 +156,7 @@ fn missing_entries(draft: &CheckedDraft) -> Result<Vec<String>> {
 fn about_line_ends(words: &[String], workdir: Option<&Path>) -> Option<String> {
     let [shell, script, ..] = words else { return None };
     let path = workdir.unwrap_or(Path::new("")).join(script);
-    let is_of_windows = node::shell::is_shell(shell)
+    let is_of_windows = template::shell::is_shell(shell)
         && path.is_file()
         && start_of(&path, 1 << 16).is_ok_and(|start| start.windows(2).any(|pair| pair == b"\r\n"));
     is_of_windows.then(|| {
@@ -202,7 +202,7 @@ fn program_text(words: &[String]) -> Option<(&'static str, &str)> {
             .next()?
             .trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
         let (language, letter) = match name {
-            _ if node::shell::is_shell(name) => ("sh", 'c'),
+            _ if template::shell::is_shell(name) => ("sh", 'c'),
             "python" | "pypy" => ("python", 'c'),
             "perl" | "ruby" | "node" | "Rscript" | "julia" => ("other", 'e'),
             _ => return None,

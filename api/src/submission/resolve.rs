@@ -123,7 +123,7 @@ impl Resolver<'_> {
             let path = path_as_text(&name, input.path())?;
             let task = path.split('/').next().unwrap_or_default();
             let has_column =
-                node::placeholders::names(task).any(|name| name != "task" && name != "index");
+                template::placeholders::names(task).any(|name| name != "task" && name != "index");
             if has_column && matches!(job, Needed::Step(_)) && command.local_list().is_some() {
                 command.notes.push(Code::TaskByNumber, [format!("the input {name:?} takes a task of {text} by its number, which another order of the rows changes; a flow joins by name")]);
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use node::pattern::Pattern;
+use template::pattern::Pattern;
 use proto::flow::{self, REPORT_OUTPUT, Report};
 use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;

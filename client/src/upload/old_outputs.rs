@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use node::pattern::Pattern;
+use template::pattern::Pattern;
 use proto::description::{Options, Start};
 
 use crate::jobs::retry::EARLIER_FILES;

@@ -37,7 +37,7 @@ pub(super) fn unfilled(job: &JobDescription, options: &Options, names: &[String]
     let has_task = match &job.runtime {
         Runtime::Command { arguments, .. } => arguments.iter().any(|argument| {
             let text = String::from_utf8_lossy(argument);
-            node::placeholders::names(&text).any(|name| name == "task")
+            template::placeholders::names(&text).any(|name| name == "task")
         }),
         _ => false,
     };

@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 
 use super::text::has_letter;
-use crate::shell::{Reader, reader_after};
+use template::shell::{Reader, reader_after};
 
 /// The assignment that stands for the first argument.
 const ZERO: &str = "0=";

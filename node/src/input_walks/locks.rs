@@ -96,7 +96,7 @@ impl Locks {
         // As in `$RESULT.lock`, an ending may follow the name.
         let variable = first_part.split(['.', '-']).next().unwrap_or(first_part);
         let is_name = variable[1..].starts_with(|letter: char| letter.is_ascii_alphabetic())
-            && variable[1..].bytes().all(crate::shell::is_of_name);
+            && variable[1..].bytes().all(template::shell::is_of_name);
         // After a `cd` to the inputs, its value may be a relative path.
         let may_be_relative = !path.contains('/') && !locate(".").is_empty();
         is_name

@@ -1,6 +1,6 @@
 //! Splits a script roughly into commands and words. It drops the quotes, so that it also sees the code of inner shells.
 
-use crate::shell::lines_without_comments;
+use template::shell::lines_without_comments;
 
 /// The variable that names the folder of inputs.
 pub const FOLDER: &str = "REMUDA_INPUTS";

@@ -16,18 +16,19 @@ use source::{Source, functions, has_word, imports, public_items, root, tree};
 /// The workspace crates that each crate may depend on.
 const EDGES: &[(&str, &[&str])] = &[
     ("proto", &[]),
-    ("node", &["proto"]),
+    ("template", &["proto"]),
+    ("node", &["proto", "template"]),
     ("fake-disk", &["node"]),
     ("consensus", &["proto", "node", "fake-disk"]),
     ("master", &["proto", "node", "consensus"]),
     ("balancer", &["proto", "node"]),
     ("storage", &["proto", "node", "fake-disk"]),
     ("client", &["proto", "node"]),
-    ("remuda", &["proto", "node", "client"]),
+    ("remuda", &["proto", "node", "template", "client"]),
     ("gateway", &["node", "remuda"]),
     ("transfer", &["proto", "node", "master", "client", "remuda"]),
     ("mount", &["proto", "node", "client"]),
-    ("worker", &["proto", "node", "client", "mount"]),
+    ("worker", &["proto", "node", "template", "client", "mount"]),
     ("python", &["proto", "node", "client", "remuda"]),
     ("terminal", &["proto", "node", "client", "remuda"]),
     (
@@ -47,7 +48,7 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("bench", &["proto", "node", "client", "remuda", "worker", "terminal", "launch"]),
-    ("runner", &["proto", "node", "client", "remuda", "terminal", "launch"]),
+    ("runner", &["proto", "node", "template", "client", "remuda", "terminal", "launch"]),
     ("cli", EVERY_CRATE),
     ("cluster-tests", EVERY_CRATE),
 ];

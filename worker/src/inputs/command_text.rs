@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use node::input_walks::inner_shells::line_of;
 use node::input_walks::reading::Script;
 use node::input_walks::{FOLDER, Walks, with_paths_of_shared};
-use node::shell::is_shell;
+use template::shell::is_shell;
 use proto::description::{IN_START_FOLDER, Program, Runtime, Start, WORKDIR_INPUT};
 
 use crate::logic::job::JobSpec;

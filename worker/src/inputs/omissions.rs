@@ -1,8 +1,8 @@
 //! Finds the results that a job passes over because it knows tasks and pieces only by their numbers.
 
 use client::{Client, ResultReader};
-use node::pattern::Pattern;
-use node::placeholders::fill_pattern;
+use template::pattern::Pattern;
+use template::placeholders::fill_pattern;
 use node::text::first_few;
 use proto::description::ResultsInput;
 

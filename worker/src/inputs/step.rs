@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use client::{Client, ClientError, OutputMatch, ResultReader, StepResult};
-use node::placeholders::{Values, capture, fill_pattern, names};
+use template::placeholders::{Values, capture, fill_pattern, names};
 use parking_lot::Mutex;
 use proto::flow::{
     self, Content, InputKind, InputRule, Outcome, Part, Report, Skip, StepPlan, StoredFile,

@@ -15,7 +15,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use client::{Code, write_notice};
 use node::clock::time_of_day;
 use node::descriptors::path_of;
-use node::pattern::Pattern;
+use template::pattern::Pattern;
 use parking_lot::Mutex;
 use proto::description::{FOR_GET_VARIABLE, PlaceholderValues};
 use proto::ids::JobId;

@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 
 use client::{Code, write_notice};
 use node::keys::holds_keys_with;
-use node::pattern::Pattern;
+use template::pattern::Pattern;
 use proto::description::PATH_BYTES;
 use proto::flow::{self, TimesByPath};
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};

@@ -1,6 +1,6 @@
 //! Fills the placeholders in a pattern of `--output`.
 
-use node::pattern::escape;
+use template::pattern::escape;
 use proto::description::{PATH_BYTES, substitute};
 
 /// Puts a task's values into the text of a pattern, so that they match only themselves. The error
@@ -23,7 +23,7 @@ pub(super) fn fill(text: &str, places: &[(&str, &[u8])]) -> Result<String, Strin
 
 #[cfg(test)]
 mod tests {
-    use node::pattern::Pattern;
+    use template::pattern::Pattern;
 
     use super::*;
 

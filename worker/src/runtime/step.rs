@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use client::{Client, Selection};
-use node::placeholders::fill_arguments;
+use template::placeholders::fill_arguments;
 use proto::description::{JobDescription, Program, Runtime};
 use proto::flow::{InputKind, Outcome, Report, Skip, StepRules};
 use proto::ids::FileId;
@@ -213,7 +213,7 @@ impl StepTask {
                     InputError::Trouble(format!("cannot write the command: {error}"))
                 })?;
             *text =
-                node::shell::line_of(&[b".".to_vec(), path.into_os_string().into_encoded_bytes()]);
+                template::shell::line_of(&[b".".to_vec(), path.into_os_string().into_encoded_bytes()]);
         }
         Ok(filled)
     }
