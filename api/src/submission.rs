@@ -14,7 +14,6 @@ mod dependencies;
 mod dry_run;
 mod file_patterns;
 mod flow;
-mod input_links;
 mod inputs;
 mod kept_for_get;
 mod notes;

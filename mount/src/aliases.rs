@@ -1,62 +1,45 @@
-//! Describes a folder whose entries stand for other paths, so that a user without root can arrange inputs.
+//! Describes a folder whose entries stand for other paths of the mount, so that inputs can be arranged without root.
 
 use std::fs::File;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::PathBuf;
-
-use proto::ids::FileId;
+use std::path::Path;
 
 use crate::logic::inputs::{Leaf, tree_of_leaves};
-use crate::logic::tree::{EntryKind, LINK_MODE, Tree};
-use crate::view::UUID_ATTRIBUTE;
+use crate::logic::tree::{EntryKind, Tree};
 
-#[derive(Clone, Debug)]
-pub enum Alias {
-    /// A symbolic link to any path.
-    Link(PathBuf),
-    /// A real file or folder with the content of this one of the mount. Two folders share their files' cached pages.
-    Real(PathBuf),
-}
-
-/// Named aliases. This value must live as long as they are shown.
+/// Real files and folders under further names. Like hard links, they share their cached pages and locks with
+/// the originals. This value must live as long as they are shown.
 #[derive(Debug)]
 pub struct Aliases {
     pub(crate) tree: Tree,
-    /// The kernel forgets no open folder, so their inode numbers stay valid.
+    /// The kernel forgets nothing that is open, so their inode numbers stay valid.
     originals: Vec<File>,
 }
 
 impl Aliases {
+    /// Takes each name with the path of its original.
+    ///
     /// # Errors
     /// Fails if an original cannot be opened, or a name is invalid.
-    pub fn open(entries: &[(String, Alias)]) -> io::Result<Aliases> {
+    pub fn open(entries: &[(&str, &Path)]) -> io::Result<Aliases> {
         let mut originals = Vec::new();
         let mut leaves = Vec::new();
-        for (name, alias) in entries {
-            let leaf = match alias {
-                Alias::Link(target) => {
-                    let what = EntryKind::Link { target: target.as_os_str().as_bytes().into() };
-                    Leaf { mode: LINK_MODE, modified: None, what }
-                }
-                Alias::Real(path) => {
-                    let original =
-                        File::options().read(true).custom_flags(libc::O_NOFOLLOW).open(path)?;
-                    let found = original.metadata()?;
-                    let what = match found.is_dir() {
-                        true => EntryKind::Alias { original_inode: found.ino() },
-                        false => EntryKind::File { file: id_of(&original)?, length: found.len() },
-                    };
-                    originals.push(original);
-                    Leaf {
-                        mode: (found.mode() & 0o777) as u16,
-                        modified: Some(node::files::time_of(&found)),
-                        what,
-                    }
-                }
+        for (name, path) in entries {
+            let flags = libc::O_PATH | libc::O_NOFOLLOW;
+            let original = File::options().read(true).custom_flags(flags).open(path)?;
+            let found = original.metadata()?;
+            let original_inode = found.ino();
+            let what = if found.is_dir() {
+                EntryKind::Alias { original_inode }
+            } else if found.is_file() {
+                EntryKind::FileAlias { original_inode, length: found.len() }
+            } else {
+                return Err(io::Error::from_raw_os_error(libc::ELOOP));
             };
-            leaves.push((name.as_str(), leaf));
+            let mode = (found.mode() & 0o777) as u16;
+            leaves.push((*name, Leaf { mode, modified: Some(node::files::time_of(&found)), what }));
+            originals.push(original);
         }
         Ok(Aliases { tree: tree_of_leaves(leaves).map_err(io::Error::other)?, originals })
     }
@@ -65,10 +48,4 @@ impl Aliases {
     pub(crate) fn are_on(&self, device: u64) -> bool {
         self.originals.iter().all(|it| it.metadata().is_ok_and(|found| found.dev() == device))
     }
-}
-
-fn id_of(file: &File) -> io::Result<FileId> {
-    let mut text = [0; 64];
-    let length = rustix::fs::fgetxattr(file, UUID_ATTRIBUTE, &mut text)?;
-    String::from_utf8_lossy(&text[..length]).parse().map_err(io::Error::other)
 }

@@ -23,7 +23,6 @@ use proto::ids::{FileId, JobId};
 use proto::limits::NAME_BYTES;
 use proto::tree::ModificationTime;
 
-pub(crate) use self::labels::UUID_ATTRIBUTE;
 use crate::cache_times::{CHANGING, UNCHANGING};
 use crate::files::{FileKind, Files};
 use crate::images::Images;
@@ -304,6 +303,7 @@ impl View {
                 let (original, number) = Inode(*original_inode).place()?;
                 Inode::of(inodes.enter_alias(inode, parent, original)?, number)
             }
+            EntryKind::FileAlias { original_inode, .. } => Inode(*original_inode),
             EntryKind::File { .. } => Inode::of(original, number),
             EntryKind::Link { .. } | EntryKind::Folder { .. } => inode,
         };
@@ -313,7 +313,7 @@ impl View {
 
     fn item(&self, inode: Inode, item: &Item) -> FileAttr {
         match &item.what {
-            EntryKind::File { length, .. } => {
+            EntryKind::File { length, .. } | EntryKind::FileAlias { length, .. } => {
                 self.attributes(inode, FileType::RegularFile, item.mode, *length, item.modified)
             }
             EntryKind::Link { target } => {

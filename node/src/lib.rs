@@ -22,7 +22,6 @@ mod disk_watch;
 pub mod display;
 pub mod exposure;
 pub mod files;
-pub mod input_walks;
 mod keepalive;
 mod kept_port;
 pub mod keys;

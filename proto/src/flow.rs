@@ -52,7 +52,7 @@ pub struct StepRules {
     pub optional_outputs: Vec<String>,
     /// True if a link into the worker's mount is wanted in place of a copy of the inputs.
     pub links_inputs: bool,
-    /// True if the inputs keep their times even without a makefile among them.
+    /// True if reuse compares the times of the inputs even without a makefile among them.
     pub needs_times: bool,
     /// True if its job is dropped once its readers are done.
     pub is_temporary: bool,

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use node::input_walks::is_recursive;
 use template::shell::ends_word;
 
 pub(crate) struct Code {
@@ -70,6 +69,13 @@ impl Code {
         };
         self.lines().any(copies)
     }
+}
+
+fn is_recursive(arguments: &[&str]) -> bool {
+    arguments.iter().any(|word| match word.strip_prefix("--") {
+        Some(name) => ["recursive", "archive", "recurse-paths"].contains(&name),
+        None => word.starts_with('-') && word.contains(['r', 'R', 'a']),
+    })
 }
 
 /// Returns the words of a shell's command, without those before its program.

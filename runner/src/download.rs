@@ -17,7 +17,6 @@ use std::path::{Component, Path, PathBuf};
 
 use client::{Client, ClientError, Partial, umask};
 use node::files::set_time;
-use template::pattern::Pattern;
 use proto::description::MIRROR_ROOT;
 use proto::ids::{FileId, JobId};
 use proto::mirror::{MirrorReport, REPORT_OUTPUT};
@@ -25,6 +24,7 @@ use proto::segment::Output;
 use proto::status::OutputKind;
 use rustix::fs::Access;
 use rustix::process::geteuid;
+use template::pattern::Pattern;
 
 use crate::appends::{Appends, continues};
 use crate::databases::FileChanges;

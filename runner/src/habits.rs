@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use template::shell;
 use proto::description::SLOT_VARIABLE;
+use template::shell;
 use terminal::failure::Failure;
 
 use crate::numbers::{INDEX_VARIABLE, SEQ_VARIABLE};

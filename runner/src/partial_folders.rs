@@ -62,7 +62,8 @@ struct Folders {
 fn data_names(task: &Task) -> BTreeSet<&OsStr> {
     let items = task.named.iter().filter(|named| named.source == Source::Value);
     let mut names = BTreeSet::from_iter(items.filter_map(|item| item.path.file_name()));
-    let parts = task.words.iter().flat_map(|word| word.split(|byte| template::shell::ends_word(*byte)));
+    let parts =
+        task.words.iter().flat_map(|word| word.split(|byte| template::shell::ends_word(*byte)));
     let operands = parts.filter(|part| !part.is_empty() && !part.starts_with(b"-"));
     let operands = operands.filter_map(|part| Path::new(OsStr::from_bytes(part)).file_name());
     let mut is_program = true;

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use client::Code;
-use template::shell::FileWords;
 use parking_lot::Mutex;
 use proto::limits::ARGUMENT_BYTES;
 use proto::mirror::{PartialFolders, column_of};
+use template::shell::FileWords;
 use terminal::failure::Failure;
 use terminal::output;
 

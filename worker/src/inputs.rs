@@ -13,12 +13,12 @@
 
 pub(crate) mod ahead;
 mod change_watch;
-mod command_text;
 pub(crate) mod dates;
 mod error;
 mod fetch;
 mod file_events;
 mod lines;
+mod link_trees;
 pub(crate) mod locality;
 mod memory_files;
 mod mounted;
@@ -26,7 +26,7 @@ mod omissions;
 mod own_copies;
 pub(crate) mod placeholders;
 mod prepared;
-mod read_only;
+pub(crate) mod read_only;
 mod results;
 pub(crate) mod sharing;
 mod shown;
@@ -43,7 +43,6 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration as StdDuration;
 
 use client::{Client, ResultTree};
@@ -61,11 +60,11 @@ use self::fetch::{Fetch, PASSABLE};
 use self::file_events::FileEvents;
 pub(crate) use self::lines::LineReader;
 use self::lines::POLL_INTERVAL;
+pub(crate) use self::link_trees::LinkTree;
 pub use self::mounted::clean;
 use self::mounted::{Mounted, SHOWN};
-pub(crate) use self::results::TaskResults;
 pub(crate) use self::shown::Shown;
-pub(crate) use self::view::JobInputs;
+pub(crate) use self::view::{JobInputs, NamedPath};
 use crate::config::{InputsWay, MountWay, WorkerConfig};
 use crate::disk_space::is_crowded_by;
 use crate::logic::job::JobSpec;
@@ -142,8 +141,8 @@ struct Shared {
     limit: u64,
     state: Mutex<State>,
     changed: Condvar,
-    /// The cluster's setting `copy_job_inputs`.
-    copies_results: AtomicBool,
+    can_bind: bool,
+    slot_count: u32,
     /// `None` if tasks run as a user who cannot change fetched inputs.
     file_events: Option<FileEvents>,
 }
@@ -256,11 +255,12 @@ impl Inputs {
             clock,
             client,
             mounted,
+            can_bind: read_only::can_bind(&folder),
+            slot_count: settings.slots,
             folder,
             limit,
             state,
             changed,
-            copies_results: AtomicBool::new(false),
             file_events: may_change.then(FileEvents::open),
         };
         let shared = Arc::new(shared);
@@ -278,8 +278,9 @@ impl Inputs {
         self.owner.0.prepare_unchanged(spec, &|| true, cancel)
     }
 
-    pub(crate) fn set_copies_results(&self, copies: bool) {
-        self.owner.0.copies_results.store(copies, Ordering::Relaxed);
+    /// Returns true if this worker may show a file or folder at a second path.
+    pub(crate) fn can_bind(&self) -> bool {
+        self.owner.0.can_bind
     }
 
     /// Makes one stored file or tree available as data, and returns its path. All jobs that request it
@@ -670,10 +671,17 @@ impl FetchGuard {
             folder,
             reserve: &reserve,
             is_wanted: &is_wanted,
-            copies_results: shared.copies_results.load(Ordering::Relaxed),
             show: show.as_ref().map(|show| show as _),
         };
-        self.result = fetch.whole(spec);
+        let tree_count = if shared.mounted.is_some() || shared.can_bind {
+            0
+        } else if job == spec.job {
+            shared.slot_count.into()
+        } else {
+            // Tasks do not share this copy.
+            1
+        };
+        self.result = fetch.whole(spec, tree_count);
     }
 }
 

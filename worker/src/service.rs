@@ -6,7 +6,6 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use client::logic::jobs::Request;
 use client::{Client, ClientError};
@@ -157,7 +156,9 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     });
     let clock = daemon.clock;
     let identity = (setting.node, setting.incarnation);
-    let inputs = Inputs::open(folder.path(), folder.incarnation(), &worker, clock, client.clone());
+    let with_slots = WorkerConfig { slots: setting.slot_count, ..worker.clone() };
+    let inputs =
+        Inputs::open(folder.path(), folder.incarnation(), &with_slots, clock, client.clone());
     let inputs = inputs.map_err(system("make the folder of inputs"))?;
     if inputs.is_mounted() {
         client.share_blocks(setting.node, &setting.address);
@@ -494,10 +495,6 @@ impl Service {
                 Effect::ReleaseOutputs => self.context.uploads.retain(|id| {
                     self.logic.held().holds(id.job, &(id.task.0..id.task.0 + 1), id.attempt)
                 }),
-                Effect::Configure { copy_job_inputs, stream_files } => {
-                    self.inputs.set_copies_results(copy_job_inputs);
-                    self.context.stream_files.store(stream_files, Ordering::Relaxed);
-                }
                 Effect::Join { cluster } => self.daemon.join(cluster)?,
                 Effect::StartAgain => stop.dismiss(Dismissal::Restored),
                 Effect::Warn(text) => {

@@ -191,7 +191,7 @@ impl StandIns {
     fn perform(&mut self, now: Instant, at: usize, effect: Effect) {
         let StandIn { network, timers, .. } = &mut self.all[at];
         match effect {
-            Effect::ReleaseOutputs | Effect::Configure { .. } | Effect::SetTimeLimit { .. } => {}
+            Effect::ReleaseOutputs | Effect::SetTimeLimit { .. } => {}
             Effect::Network(effect) => network.perform(effect),
             Effect::Start { slot, spec, tasks, attempt, .. } => match spec.description.runtime {
                 RuntimeKind::Noop(noop) => timers.start(now, slot, (&spec, noop), tasks),

@@ -9,11 +9,11 @@ use std::path::{Component, Path, PathBuf};
 
 use client::{Client, Code, Notes, StepResult, content_id, local_id};
 use node::logic::range_set::RangeSet;
-use template::placeholders::{Values, fill, fill_pattern, names};
 use node::text::first_few;
 use proto::flow::Outcome;
 use proto::segment::Output;
 use proto::status::{OutputKind, TaskState};
+use template::placeholders::{Values, fill, fill_pattern, names};
 
 use super::fetch_record::{self, FetchRecord, Written};
 use super::graph::Graph;

@@ -160,11 +160,9 @@ impl NamedFiles {
             )?;
         }
         let build_files = self.build_files();
-        if !build_files.is_empty() || steps.iter().any(|step| step.needs_times) {
-            for (cell, file) in cells().zip(&mut all) {
-                if let Cell::Local(path) = cell {
-                    file.times = times::store(path, client)?;
-                }
+        for (cell, file) in cells().zip(&mut all) {
+            if let Cell::Local(path) = cell {
+                file.times = times::store(path, client)?;
             }
         }
         let mut all = all.into_iter();

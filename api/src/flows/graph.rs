@@ -5,8 +5,8 @@ use std::path::{Component, Path};
 use std::sync::Arc;
 
 use client::{Code, Notes};
-use template::placeholders::{Slot, fill, names, slots};
 use proto::flow::{INPUTS_FOLDER, InputKind, InputRule, SearchPath};
+use template::placeholders::{Slot, fill, names, slots};
 
 use super::fetch_record::{self, FetchRecord};
 use super::file::FlowSpec;

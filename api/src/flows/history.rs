@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::logic::jobs::Change;
 use client::{Client, Lineage, StepResult};
 use node::logic::ranges::{gaps, joined};
-use template::placeholders::Values;
 use proto::flow::{self, TaskAddress};
 use proto::ids::{FileId, JobId};
 use proto::tree::{Entry, Folder, Node};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use template::placeholders::Values;
 
 use super::parts::Headers;
 use super::step::Get;

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::logic::jobs::Submission;
 use client::{Client, ClientError, PreparedStep, StepDecision, StepJob, StepTask, TaskList};
-use template::placeholders::names;
 use proto::flow::{self, Content, StepPlan, TaskAddress, TaskPlan};
 use proto::ids::FileId;
 use proto::ids::JobId;
 use proto::name::Pointer;
 use proto::tree::{Entry, Folder, Node};
+use template::placeholders::names;
 
 use super::history::{History, RunStep, RunTask, file_entry};
 use super::plan::Planner;

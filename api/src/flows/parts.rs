@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use template::placeholders::{Values, fill, names};
 use proto::flow::{Content, InputKind, Part, StoredFile};
+use template::placeholders::{Values, fill, names};
 
 use super::graph::{Graph, ROWS_INPUT};
 use super::step::{InputSource, Step, StepInput, StepSource};

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::{EarlierTasks, NewTask, StepDecision, StepTask, StepTerms};
-use template::placeholders::Values;
 use proto::digest::Digest;
 use proto::flow::{self, Content, InputKind, Part, StepRules};
 use proto::status::BlockKind;
+use template::placeholders::Values;
 
 use super::files::StoredFiles;
 use super::graph::{Graph, ROWS_INPUT};
@@ -84,20 +84,25 @@ impl Planner<'_> {
         row: usize,
         mut name_of: impl FnMut(TaskRef) -> T,
     ) -> Result<Vec<Vec<Part<T>>>> {
-        let mut needs_times = step.needs_times;
-        let mut inputs = self.parts.of_task(step, row, &mut |text, _| {
-            needs_times |= self.files.build_files.contains(text);
+        let inputs = self.parts.of_task(step, row, &mut |text, _| {
             Ok(self.files.by_text.get(text).cloned().unwrap_or_default())
         })?;
-        for part in inputs.iter_mut().flatten().filter(|_| !needs_times) {
-            if let Content::Files(files) = &mut part.content {
-                files.iter_mut().for_each(|file| file.times = None);
-            }
-        }
         let convert = |parts: Vec<Part<TaskRef>>| {
             parts.into_iter().map(|part| part.with_task(&mut name_of)).collect()
         };
         Ok(inputs.into_iter().map(convert).collect())
+    }
+
+    /// Returns true if a new time of a file in the project runs this task again.
+    fn compares_times(&self, step: &Step, row: usize) -> Result<bool> {
+        let mut has_build_file = false;
+        if !self.files.build_files.is_empty() {
+            self.parts.of_task(step, row, &mut |text, _| {
+                has_build_file |= self.files.build_files.contains(text);
+                Ok(self.files.by_text.get(text).cloned().unwrap_or_default())
+            })?;
+        }
+        Ok(step.needs_times || has_build_file)
     }
 
     /// Returns the tasks of each step. One that is off has none.
@@ -134,6 +139,13 @@ impl Planner<'_> {
                 let mut inputs = self.inputs(step, row, |read| tasks[read.step][read.row].token)?;
                 // A later `skip-on = "failure"` must not cost the results of the samples that have succeeded.
                 inputs.iter_mut().flatten().for_each(|part| part.skips_failure = false);
+                if !self.compares_times(step, row)? {
+                    for part in inputs.iter_mut().flatten() {
+                        if let Content::Files(files) = &mut part.content {
+                            files.iter_mut().for_each(|file| file.times = None);
+                        }
+                    }
+                }
                 if has_gate && repeats_gate(step, &inputs) {
                     inputs.remove(0);
                 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use template::placeholders::Values;
 use proto::description::input_placeholder;
+use template::placeholders::Values;
 use toml::{Table, Value};
 
 use super::keys;
@@ -256,7 +256,8 @@ fn words_of(keys: &Keys) -> Result<Vec<String>> {
     words.extend(keys.list("command")?);
     match keys.text("shell")? {
         Some(text) if words.is_empty() => {
-            template::shell::check_depth(text.as_bytes()).map_err(|why| keys.wrong("shell", &why))?;
+            template::shell::check_depth(text.as_bytes())
+                .map_err(|why| keys.wrong("shell", &why))?;
             let script = template::shell::with_checked_lists(&text.replace("\r\n", "\n"));
             words.extend(SHELL.map(String::from).into_iter().chain([script]));
         }

@@ -1,6 +1,6 @@
-//! Gives the tasks that may run `make` the modification times of the project's files.
+//! Gives tasks the modification times of the project's files.
 //!
-//! Other tasks see one time for all inputs, so that `touch` or a new checkout runs none of them again.
+//! Reuse compares them only for tasks that may run `make`, so that `touch` or a new checkout runs no other again.
 
 use std::collections::BTreeSet;
 use std::fs;

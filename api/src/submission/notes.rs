@@ -9,8 +9,6 @@ use client::{CheckedDraft, Code, Notes, Tasks};
 use node::display::format_bytes;
 use proto::description::{PATH_BYTES, WORKDIR_INPUT, input_placeholder};
 
-use super::dependencies::ReadResults;
-use super::input_links;
 use crate::command::Input;
 use crate::command::{self, Command, Program, Start};
 use crate::error::Result;
@@ -63,12 +61,7 @@ impl Command {
     }
 
     /// Adds the notes that need no cluster.
-    pub(super) fn add_notes(
-        &self,
-        draft: &CheckedDraft,
-        results: &[ReadResults],
-        notes: &mut Notes,
-    ) -> Result<()> {
+    pub(super) fn add_notes(&self, draft: &CheckedDraft, notes: &mut Notes) -> Result<()> {
         let program =
             if let Program::Path(path) = &self.program { Some(path.as_os_str()) } else { None };
         let words = program.into_iter().chain(self.arguments.iter().map(AsRef::as_ref));
@@ -99,7 +92,6 @@ impl Command {
             return Ok(());
         }
         notes.push(Code::MissingEntry, missing_entries(draft)?);
-        notes.push(Code::LinkedInput, input_links::about_walk(draft, results));
         let arguments = words.iter().skip(usize::from(program.is_some())).map(String::as_str);
         let shell_code = code.iter().filter(|(language, _)| *language == "sh");
         let first_line = draft.first_line().filter(|_| words.iter().any(|word| word == "{line}"));

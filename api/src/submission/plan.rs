@@ -20,7 +20,6 @@ use proto::ids::{FileId, JobId};
 
 use super::dependencies::{Dependencies, ReadResults};
 use super::file_patterns::search_path;
-use super::input_links;
 use super::inputs::{Drafted, PendingInput, PendingSource};
 use super::read::read;
 use super::resolve::{ResolvedCommand, Resolver};
@@ -171,7 +170,7 @@ impl ResolvedCommand {
         for followed in &self.followed {
             check_same_tasks(&draft.tasks()?, &followed.tasks, &followed.name)?;
         }
-        command.add_notes(&draft, &self.dependencies.results, &mut notes)?;
+        command.add_notes(&draft, &mut notes)?;
         Ok(CheckedCommand {
             draft,
             dependencies: self.dependencies.clone(),
@@ -205,8 +204,10 @@ impl ResolvedCommand {
         if self.command.front_end != FrontEnd::Http {
             draft.count_named_scripts();
         }
-        if input_links::has_missed_links_in_release_4(draft, &self.dependencies.results) {
-            draft.mark_walks();
+        let has_own_inputs = !draft.options().row_inputs.is_empty()
+            || draft.draft().inputs.iter().any(|input| !input.entry.is_empty());
+        if has_own_inputs || !self.dependencies.results.is_empty() {
+            draft.mark_real_inputs();
         }
         Ok(())
     }

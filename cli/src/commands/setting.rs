@@ -4,8 +4,6 @@ use client::logic::jobs::Write;
 use master::logic::replicated::data::collections::{KEEP_REPEATED_FILES_KEY, PERIOD_KEY, PERIOD_S};
 use master::logic::replicated::data::merges::{MERGE_AT, MERGE_AT_KEY};
 use master::logic::replicated::data::trash::{UNDO_PERIODS, UNDO_PERIODS_KEY};
-use master::logic::replicated::work::task_settings::{COPY_JOB_INPUTS_KEY, STREAM_FILES_KEY};
-use proto::status::Role;
 use remuda::flags::ClusterArgs;
 use terminal::connect::{OrFail, connect};
 use terminal::failure::Failure;
@@ -21,10 +19,8 @@ pub(super) fn run(
     let (key, default, allowed) = match setting {
         Setting::SweepPeriodS => (PERIOD_KEY, PERIOD_S, 2..=u64::MAX),
         Setting::FoldSegments => (MERGE_AT_KEY, MERGE_AT, 2..=MERGE_AT),
-        Setting::CopyJobInputs => (COPY_JOB_INPUTS_KEY, 0, 0..=1),
         Setting::KeepRepeatedFiles => (KEEP_REPEATED_FILES_KEY, 1, 0..=1),
         Setting::UndoPeriods => (UNDO_PERIODS_KEY, UNDO_PERIODS, 0..=u64::MAX),
-        Setting::StreamFiles => (STREAM_FILES_KEY, 0, 0..=1),
     };
     let (least, most) = allowed.into_inner();
     if new.is_some_and(|new| new < least) {
@@ -37,12 +33,6 @@ pub(super) fn run(
     if let Some(new) = new {
         let write = Write { key: key.to_vec(), value: Some(new.to_string().into()) };
         client.transact(Vec::new(), vec![write]).or_fail()?;
-        if matches!(setting, Setting::CopyJobInputs | Setting::StreamFiles) {
-            // The notice makes a worker register again now, and not within the next seconds.
-            let mut workers = client.nodes().or_fail()?;
-            workers.retain(|node| node.role == Role::Worker);
-            client.notify_of_drain(&workers).or_fail()?;
-        }
     }
     let stored = client.keys(key, b"", 1).or_fail()?.items.pop().filter(|it| it.key == key);
     let value = stored.and_then(|it| String::from_utf8_lossy(&it.value).trim().parse().ok());

@@ -157,10 +157,6 @@ pub(crate) enum Setting {
     SweepPeriodS,
     /// Segments of a job that are merged into one, at most 1024
     FoldSegments,
-    /// 1 to copy job: inputs to each worker, so that tasks can make hard links to them
-    CopyJobInputs,
-    /// 1 to give commands files as their streams, for fsync and seek; >/dev/stdout then empties one
-    StreamFiles,
     /// 0 to let garbage collection delete the large files of attempts that were repeated
     KeepRepeatedFiles,
     /// Periods of garbage collection for which `remuda undo` works

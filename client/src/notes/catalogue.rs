@@ -64,8 +64,6 @@ catalogue! {
     Files "Inputs and outputs" {
         /// The command names a local file that tasks do not see there.
         UnseenFile = "unseen_file",
-        /// The command walks an input without following links. The input stays a link, because the command locks it, or may ask for the name behind it.
-        LinkedInput = "linked_input",
         /// A folder lacks the input of a task.
         MissingEntry = "missing_entry",
         /// A pattern of `--each-file` misses a file.

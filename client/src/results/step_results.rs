@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use template::pattern::Pattern;
 use proto::flow::{self, REPORT_OUTPUT, Report};
 use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;
+use template::pattern::Pattern;
 
 use super::output_paths::output_path;
 use crate::connection::blocking::Client;

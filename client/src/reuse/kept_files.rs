@@ -1,10 +1,10 @@
 //! Finds the earlier tasks that lack files for which the `--get` of a new job asks.
 
 use node::logic::range_set::RangeSet;
-use template::pattern::Pattern;
 use proto::description::{FOR_GET_VARIABLE, FullDescription, JobDescription, Start, name_for_get};
 use proto::segment::Output;
 use proto::status::TaskState;
+use template::pattern::Pattern;
 
 use crate::connection::blocking::Client;
 use crate::error::ClientError;

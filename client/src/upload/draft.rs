@@ -8,7 +8,8 @@ use std::sync::{Arc, OnceLock};
 
 use proto::description::{
     Array, FullDescription, IN_START_FOLDER, Input, InputSource, Invalid, JobDescription, Labels,
-    Lines, Noop, Options, PROGRAM_VARIABLE, Program, Runtime, Start, WALKS_VARIABLE, WORKDIR_INPUT,
+    Lines, Noop, Options, PROGRAM_VARIABLE, Program, REAL_INPUTS_VARIABLE, Runtime, Start,
+    WORKDIR_INPUT,
 };
 use proto::ids::{FileId, JobId};
 use proto::limits;
@@ -294,22 +295,9 @@ impl CheckedDraft {
         self.named_files = Some(named);
     }
 
-    /// Returns the program and its arguments in a line, and then the script that the job carries.
-    #[must_use]
-    pub fn command_text(&self) -> Vec<u8> {
-        let Runtime::Command { program, mut arguments } = self.draft.trial().runtime else {
-            return Vec::new();
-        };
-        if let Program::Path(path) = program {
-            arguments.insert(0, path);
-        }
-        let words = Vec::from_iter(arguments.iter().map(|word| String::from_utf8_lossy(word)));
-        [node::input_walks::inner_shells::line_of(&words).into_bytes(), self.script()].join(&b'\n')
-    }
-
-    /// Sets [`WALKS_VARIABLE`].
-    pub fn mark_walks(&mut self) {
-        self.draft.settings.environment.push((WALKS_VARIABLE.into(), "1".into()));
+    /// Sets [`REAL_INPUTS_VARIABLE`].
+    pub fn mark_real_inputs(&mut self) {
+        self.draft.settings.environment.push((REAL_INPUTS_VARIABLE.into(), "1".into()));
     }
 
     /// Returns a note on what tasks read outside the job, for a user who gets old results.

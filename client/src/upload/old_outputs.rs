@@ -4,8 +4,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use template::pattern::Pattern;
 use proto::description::{Options, Start};
+use template::pattern::Pattern;
 
 use crate::jobs::retry::EARLIER_FILES;
 

@@ -49,6 +49,8 @@ pub enum EntryKind {
     },
     /// A folder with the content of another one. No stored tree has such an entry.
     Alias { original_inode: u64 },
+    /// A further name of a file, as by a hard link. No stored tree has such an entry.
+    FileAlias { original_inode: u64, length: u64 },
 }
 
 /// One entry.
@@ -188,7 +190,8 @@ impl Tree {
             EntryKind::File { .. }
             | EntryKind::Link { .. }
             | EntryKind::Tree { .. }
-            | EntryKind::Alias { .. } => None,
+            | EntryKind::Alias { .. }
+            | EntryKind::FileAlias { .. } => None,
         }
     }
 

@@ -14,7 +14,7 @@ use crate::refusal::Refusal;
 use crate::requester::Requester;
 
 /// The attribute with the UUID of a file or tree.
-pub(crate) const UUID_ATTRIBUTE: &[u8] = b"user.remuda.uuid";
+const UUID_ATTRIBUTE: &[u8] = b"user.remuda.uuid";
 
 /// The attribute with the full digest, of which the UUID is a part.
 const DIGEST: &[u8] = b"user.remuda.digest";
@@ -66,7 +66,10 @@ impl View {
                 Some(EntryKind::File { file, length }) => Ok((*file, Some(*length))),
                 Some(EntryKind::Tree { tree, length }) => Ok((*tree, Some(*length))),
                 Some(
-                    EntryKind::Folder { .. } | EntryKind::Link { .. } | EntryKind::Alias { .. },
+                    EntryKind::Folder { .. }
+                    | EntryKind::Link { .. }
+                    | EntryKind::Alias { .. }
+                    | EntryKind::FileAlias { .. },
                 ) => Err(Refusal::NoAttribute),
                 None => Err(Refusal::Unknown),
             }));

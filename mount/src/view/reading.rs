@@ -52,7 +52,9 @@ impl View {
                 Some(
                     EntryKind::Folder { .. } | EntryKind::Tree { .. } | EntryKind::Alias { .. },
                 ) => then(Err(Refusal::IsAFolder)),
-                Some(EntryKind::Link { .. }) | None => then(Err(Refusal::Unknown)),
+                Some(EntryKind::Link { .. } | EntryKind::FileAlias { .. }) | None => {
+                    then(Err(Refusal::Unknown))
+                }
             }
         });
     }

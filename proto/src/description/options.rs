@@ -69,8 +69,8 @@ pub const TRANSFER_TIMEOUT_VARIABLE: &str = "_REMUDA_TRANSFER_TIMEOUT";
 /// A program path with this prefix is relative to the folder in which the task starts.
 pub const IN_START_FOLDER: &[u8] = b"/proc/self/cwd/";
 
-/// The variable that keeps `--reuse` from the results of release 0.4.0, if the command walks inputs that were links there.
-pub const WALKS_VARIABLE: &str = "_REMUDA_WALKS";
+/// The variable that keeps `--reuse` from results before release 0.6.0, for jobs whose inputs were links there.
+pub const REAL_INPUTS_VARIABLE: &str = "_REMUDA_REAL_INPUTS";
 
 /// The variable with which a job asks for numbers in further variables: words such as `NAME=1`, for the
 /// task's index plus 1. Its tasks also get [`SLOT_VARIABLE`].

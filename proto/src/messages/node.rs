@@ -69,10 +69,8 @@ message! {
             is_drained: u8,
             /// The number of responsive workers in the cluster. Workers stretch their intervals with it.
             worker_count: u64,
-            /// 1 if workers copy `job:` inputs instead of mounting them.
-            copy_job_inputs: u8,
-            /// 1 if commands get files as their standard output and standard error, instead of pipes.
-            stream_files: u8,
+            /// Zero. Workers of 0.5.0 read two settings here.
+            reserved_9: u16,
         }
     }
     parts {

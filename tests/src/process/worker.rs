@@ -269,8 +269,7 @@ impl WorkerProcess {
                     }
                     self.edge.perform(now, effect, requests);
                 }
-                Effect::ReleaseOutputs | Effect::Configure { .. } | Effect::SetTimeLimit { .. } => {
-                }
+                Effect::ReleaseOutputs | Effect::SetTimeLimit { .. } => {}
                 Effect::Requeue { slot } => {
                     if let Some(piece) = self.slots.get_mut(&slot) {
                         piece.is_cancelled = true;

@@ -17,7 +17,7 @@ use source::{Source, functions, has_word, imports, public_items, root, tree};
 const EDGES: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("template", &["proto"]),
-    ("node", &["proto", "template"]),
+    ("node", &["proto"]),
     ("fake-disk", &["node"]),
     ("consensus", &["proto", "node", "fake-disk"]),
     ("master", &["proto", "node", "consensus"]),
@@ -56,6 +56,7 @@ const EDGES: &[(&str, &[&str])] = &[
 const EVERY_CRATE: &[&str] = &[
     "proto",
     "node",
+    "template",
     "fake-disk",
     "consensus",
     "master",

@@ -18,14 +18,14 @@ use proto::name::Pointer;
 use proto::status::Cause;
 use proto::tree::{Entry, Folder, Node, TreeError};
 
-use super::command_text::walks_of;
 use super::dates::Dates;
 use super::error::{InputError, is_link, missing, no_entry, unreadable};
 use super::lines::LineReader;
+use super::link_trees::LinkTrees;
 use super::mounted::NamedInputs;
 use super::read_only;
 use super::step::StepInputs;
-use super::view::{JobInputs, JobOutputsInput, Trees, unnamed};
+use super::view::{JobInputs, JobOutputsInput, Trees, shared_inputs, unnamed};
 use crate::logic::job::JobSpec;
 
 /// The mode of files: readable by all, writable by none.
@@ -58,13 +58,13 @@ pub(super) struct Fetch<'a> {
     pub(super) is_wanted: &'a dyn Fn() -> bool,
     /// Mounts inputs and returns their path. `None` if inputs are materialised.
     pub(super) show: Option<Show<'a>>,
-    /// True if results must be plain files on the disk of the tasks, for hard links.
-    pub(super) copies_results: bool,
 }
 
 impl Fetch<'_> {
     /// Fetches everything that the job needs. On failure, the caller must remove the folder.
-    pub(super) fn whole(&self, spec: &JobSpec) -> Result<JobInputs, InputError> {
+    ///
+    /// `tree_count` is the number of tasks that may need [`LinkTrees`] at once.
+    pub(super) fn whole(&self, spec: &JobSpec, tree_count: u64) -> Result<JobInputs, InputError> {
         let spec = match &spec.description.runtime {
             Runtime::Stored { file, length } => self.stored(spec, *file, *length)?,
             Runtime::Command { .. }
@@ -83,11 +83,18 @@ impl Fetch<'_> {
             None => (self.materialised(&spec, &mut results)?, Trees::Stored(self.client.clone())),
         };
         let program = self.program(&spec)?;
-        let walks = walks_of(&spec, program.as_deref(), &inputs).map_err(|error| {
-            InputError::of_path(&error, format!("cannot read the job's scripts: {error}"))
-        })?;
         dates.backdate(&self.folder).map_err(|error| self.trouble(&error))?;
-        JobOutputsInput::protect(&mut results, self);
+        let shared = shared_inputs(&spec, &inputs, &results);
+        let has_own_folders = spec.per_task_inputs().next().is_some()
+            || results.iter().any(|input| input.shared.is_none())
+            || shared.iter().any(|input| input.path != inputs.join(&input.name));
+        let link_trees = Arc::new(LinkTrees::new(self.folder.clone(), shared.clone()));
+        let is_command = matches!(spec.description.runtime, Runtime::Command { .. });
+        if is_command && has_own_folders && !spec.description.writable_inputs {
+            link_trees
+                .prepare(tree_count.min(spec.task_count))
+                .map_err(|error| self.trouble(&error))?;
+        }
         let lines = spec.description.lines;
         let lines = lines.map(|lines| LineReader::new(self.client.clone(), lines));
         let step =
@@ -97,12 +104,15 @@ impl Fetch<'_> {
             folder.starts_with(&self.folder)
                 && fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some())
         });
+        // What no mount protects is watched for changes.
+        copied_folders.retain(|folder| !(is_command && read_only::bind(folder)));
         Ok(JobInputs {
             spec,
             inputs,
             trees,
             program,
-            walks,
+            shared,
+            link_trees,
             lines,
             results,
             parts,
@@ -120,7 +130,7 @@ impl Fetch<'_> {
         results: &mut [JobOutputsInput],
         show: Show<'_>,
     ) -> Result<(PathBuf, Trees), InputError> {
-        if has_results_among_common(spec) {
+        if !spec.description.writable_inputs {
             results.iter_mut().for_each(|input| input.show_among(COMMON));
         }
         let inputs = &Vec::from_iter(spec.data_inputs());
@@ -171,7 +181,7 @@ impl Fetch<'_> {
         if has_common {
             return Ok((at.join(COMMON), trees));
         }
-        let empty = self.folder.join("inputs");
+        let empty = self.folder.join(read_only::COMMON);
         fs::create_dir(&empty).map_err(|error| self.trouble(&error))?;
         set_mode(&empty, EXECUTABLE).map_err(|error| self.trouble(&error))?;
         Ok((empty, trees))
@@ -190,7 +200,7 @@ impl Fetch<'_> {
         spec: &JobSpec,
         results: &mut [JobOutputsInput],
     ) -> Result<PathBuf, InputError> {
-        let inputs = self.folder.join("inputs");
+        let inputs = self.folder.join(read_only::COMMON);
         fs::create_dir_all(&inputs).map_err(|error| self.trouble(&error))?;
         for file in unnamed(spec) {
             let whose = format!("the input file {file}");
@@ -200,7 +210,7 @@ impl Fetch<'_> {
         for input in common() {
             self.input(&inputs, &input.name, &input.source)?;
         }
-        if has_results_among_common(spec) {
+        if !spec.description.writable_inputs {
             for input in results {
                 input.move_into(&inputs).map_err(|error| self.trouble(&error))?;
             }
@@ -404,12 +414,6 @@ impl Fetch<'_> {
     pub(super) fn trouble(&self, error: &io::Error) -> InputError {
         InputError::Trouble(format!("inputs cannot be kept in {}: {error}", self.folder.display()))
     }
-}
-
-/// Returns true if shared results go beside the other common inputs. Only root can show a folder at a
-/// second place later, and `find` and `tar` follow no link.
-fn has_results_among_common(spec: &JobSpec) -> bool {
-    !rustix::process::geteuid().is_root() && !spec.description.writable_inputs
 }
 
 #[derive(Default)]

@@ -1,10 +1,10 @@
 //! Finds the results that a job passes over because it knows tasks and pieces only by their numbers.
 
 use client::{Client, ResultReader};
-use template::pattern::Pattern;
-use template::placeholders::fill_pattern;
 use node::text::first_few;
 use proto::description::ResultsInput;
+use template::pattern::Pattern;
+use template::placeholders::fill_pattern;
 
 use crate::logic::job::JobSpec;
 

@@ -55,10 +55,12 @@ impl Shared {
     ) -> Option<SharedUse> {
         let start = || Watched {
             watch: Arc::new(ChangeWatch::start(view.copied_folders.clone(), events, self.clock)),
-            // The results of other jobs are fetched again as a whole.
-            snapshot: (is_own_copy && view.copied_folders == [view.inputs.clone()])
-                .then(|| Snapshot::of(&view.inputs).ok())
-                .flatten(),
+            // The results of other jobs, and files with hard links, are fetched again as a whole.
+            snapshot: (is_own_copy
+                && !view.link_trees.exist()
+                && view.copied_folders == [view.inputs.clone()])
+            .then(|| Snapshot::of(&view.inputs).ok())
+            .flatten(),
         };
         let mut watched = view.watched.lock();
         if let Some(begun) = watched.get_or_insert_with(start).watch.begin_use() {
@@ -86,7 +88,6 @@ impl Shared {
             reserve: &|_| Ok(()),
             is_wanted: &|| !cancel.is_cancelled(),
             show: None,
-            copies_results: false,
         };
         let fetched = match inside.as_os_str().as_bytes() {
             b"" => fetch.input(&view.inputs, &input.name, &input.source),

@@ -1,7 +1,7 @@
 //! Provides the outputs of other jobs that a job uses as inputs.
 //!
 //! An input that is the same for all tasks is mounted with the job's other inputs. One with a
-//! placeholder in its path is mounted for each task, or copied if all its files are small. A worker that
+//! placeholder in its path is mounted for each task. A worker that
 //! cannot mount copies them all.
 
 use std::fs::{self, Permissions};
@@ -22,7 +22,7 @@ use super::error::{InputError, refused};
 use super::fetch::Fetch;
 use super::mounted::input_of;
 use super::omissions;
-use super::view::JobOutputsInput;
+use super::view::{JobOutputsInput, NamedPath};
 use super::{Inputs, Shown, read_only};
 use crate::logic::job::JobSpec;
 
@@ -31,14 +31,6 @@ const MOUNTED_TASKS: u64 = 2_000_000;
 
 /// The task that supplies a reader's index and line, and the values of its placeholders.
 type Reader<'a> = (TaskIndex, &'a PlaceholderValues);
-
-/// A `job:` input of one task.
-pub(crate) struct TaskResults {
-    pub(crate) name: String,
-    pub(crate) path: PathBuf,
-    /// The content, if other tasks do not share it.
-    pub(crate) content: Option<Selection>,
-}
 
 impl JobOutputsInput {
     /// Resolves all such inputs of a job, and lists or fetches the shared ones. Also returns the folder
@@ -77,8 +69,6 @@ impl JobOutputsInput {
                 tree: None,
                 gap,
                 omission: None,
-                is_exposed: false,
-                may_mount: fetch.show.is_some() && !fetch.copies_results,
                 shared: None,
                 chosen,
             };
@@ -87,7 +77,7 @@ impl JobOutputsInput {
                 make_folders(&parts).map_err(trouble)?;
                 let name = format!("{}/{}", read_only::RESULTS, all.len());
                 let is_mounted =
-                    results.may_mount && (done <= MOUNTED_TASKS || !input.path.is_empty());
+                    fetch.show.is_some() && (done <= MOUNTED_TASKS || !input.path.is_empty());
                 let tasks = match is_mounted.then(|| results.list(&name, dates.now())) {
                     None | Some(Err(ClientError::Tree(TreeError::TooLarge { .. }))) => {
                         results.copy(&whole, &fetch.folder.join(name), fetch)?
@@ -107,17 +97,10 @@ impl JobOutputsInput {
         Ok((all, parts))
     }
 
-    /// Makes the copies of [`JobOutputsInput::prepare`] read-only, if this worker can.
-    pub(super) fn protect(all: &mut [JobOutputsInput], fetch: &Fetch<'_>) {
-        let folder = fetch.folder.join(read_only::RESULTS);
-        let is_inside = |input: &JobOutputsInput| {
-            input.shared.as_ref().is_some_and(|(at, _)| at.starts_with(&folder))
-        };
-        if !fetch.copies_results && all.iter().any(is_inside) && read_only::bind(&folder) {
-            all.iter_mut()
-                .filter(|input| is_inside(input))
-                .for_each(|input| input.is_exposed = false);
-        }
+    /// Returns its name and path, if all tasks share it.
+    pub(super) fn shared_path(&self) -> Option<NamedPath> {
+        let (path, _) = self.shared.as_ref()?;
+        Some(NamedPath { name: self.input.name.clone(), path: path.clone() })
     }
 
     /// Builds the tree of a shared input, for the folder `name` of the job's mount. If it is the whole job,
@@ -151,7 +134,7 @@ impl JobOutputsInput {
         let fetched = self.client.get_results_with(whole, path, to, &mut cut);
         let (at, size) = fetched.map_err(|error| refused(&self.client, &self.input, &error))?;
         (fetch.reserve)(size.bytes)?;
-        (self.shared, self.is_exposed) = (Some((at, cut.note())), true);
+        self.shared = Some((at, cut.note()));
         let names = fs::read_dir(to).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         let names = names.map_err(|error| fetch.trouble(&error))?;
         Ok(names.iter().filter_map(|it| it.file_name().to_str()?.parse().ok()).collect())
@@ -207,8 +190,7 @@ impl JobOutputsInput {
         notes: &mut Vec<String>,
         provider: &Inputs,
         shown: &mut Vec<Shown>,
-    ) -> Result<TaskResults, InputError> {
-        let mut content = None;
+    ) -> Result<NamedPath, InputError> {
         let (at, cut) = match self.shared.clone() {
             Some(shared) => shared,
             None => {
@@ -217,9 +199,7 @@ impl JobOutputsInput {
                 let mounted = self.provide(&selection, to, modified, provider)?;
                 let folder = mounted.as_ref().map_or_else(|| to.to_owned(), |it| it.path.clone());
                 shown.extend(mounted);
-                let at = selection.path_in(&folder);
-                content = Some(selection);
-                (at, cut.note())
+                (selection.path_in(&folder), cut.note())
             }
         };
         let name = self.input.name.clone();
@@ -230,7 +210,7 @@ impl JobOutputsInput {
             note => notes.extend(note.into_iter().chain(self.gap.clone())),
         }
         notes.extend(self.omission.clone().filter(|_| reader.0 == TaskIndex(0)));
-        Ok(TaskResults { name, path: at, content })
+        Ok(NamedPath { name, path: at })
     }
 
     /// Returns what one task reads of an input that is not shared.
@@ -255,7 +235,7 @@ impl JobOutputsInput {
         provider: &Inputs,
     ) -> Result<Option<Shown>, InputError> {
         let failed = |error| refused(&self.client, &self.input, &error);
-        if self.may_mount && selection.stored_files().next().is_some() {
+        if provider.is_mounted() {
             return provider.show_alone(selection, modified);
         }
         let trouble = |it| InputError::Trouble(format!("the input {:?}: {it}", self.input.name));

@@ -6,14 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::{ResultTree, Selection};
-use mount::{Alias, Aliases, FailedReads};
+use mount::{Aliases, FailedReads};
 use proto::description::{Input, InputSource};
 use proto::ids::JobId;
-use proto::limits::PACKED_OUTPUT_BYTES;
 use proto::tree::ModificationTime;
 
 use super::mounted::{NO_IMAGE, SHOWN, input_of};
-use super::{InputError, Inputs, Shared, missing};
+use super::{InputError, Inputs, NamedPath, Shared, missing};
 
 /// A folder of the mount that lasts as long as this value.
 #[derive(Debug)]
@@ -28,7 +27,7 @@ pub(crate) struct Shown {
 
 impl Inputs {
     /// Shows a folder with only the file at `path` of a per-task input, under `name`. Returns `None` if a
-    /// copy is cheaper, or the only way.
+    /// copy is the only way.
     pub(crate) fn show_entry(
         &self,
         input: &Input,
@@ -38,7 +37,7 @@ impl Inputs {
     ) -> Result<Option<Shown>, InputError> {
         let InputSource::Tree { tree, length } = input.source else { return Ok(None) };
         let found = self.cache().and_then(|it| it.file_at((tree, length), path));
-        let Some((file, mode)) = found.filter(|it| it.0.1 > PACKED_OUTPUT_BYTES as u64) else {
+        let Some((file, mode)) = found else {
             return Ok(None);
         };
         self.show_alone(&Selection::of_file(name.as_encoded_bytes(), mode, file), modified)
@@ -67,12 +66,13 @@ impl Inputs {
     }
 
     /// Shows a folder whose entries stand for other paths.
-    pub(crate) fn show_aliases(&self, entries: &[(String, Alias)]) -> Result<Shown, InputError> {
+    pub(crate) fn show_aliases(&self, inputs: &[&NamedPath]) -> Result<Shown, InputError> {
         let shared = self.owner.0.clone();
         let job = JobId(fastrand::u128(..));
         let failed =
             |error| InputError::of_path(&error, format!("cannot arrange the inputs: {error}"));
-        let aliases = Aliases::open(entries).map_err(failed)?;
+        let entries = Vec::from_iter(inputs.iter().map(|input| (&*input.name, &*input.path)));
+        let aliases = Aliases::open(&entries).map_err(failed)?;
         let mounted =
             shared.mounted.as_ref().ok_or_else(|| failed(ErrorKind::Unsupported.into()))?;
         let path = mounted.show_aliases(job, &aliases).map_err(failed)?;

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use client::{Client, ClientError, OutputMatch, ResultReader, StepResult};
-use template::placeholders::{Values, capture, fill_pattern, names};
 use parking_lot::Mutex;
 use proto::flow::{
     self, Content, InputKind, InputRule, Outcome, Part, Report, Skip, StepPlan, StoredFile,
@@ -14,6 +13,7 @@ use proto::flow::{
 use proto::ids::{FileId, JobId, TaskIndex};
 use proto::segment::{Output, OutputContent, TREE_OUTPUT};
 use proto::status::{Cause, OutputKind, TaskState};
+use template::placeholders::{Values, capture, fill_pattern, names};
 
 use super::error::{InputError, missing};
 

@@ -44,7 +44,6 @@ impl Trees {
                     reserve: &|_| Ok(()),
                     is_wanted: &|| !cancel.is_cancelled(),
                     show: None,
-                    copies_results: false,
                 };
                 fetch.entry(input, path)?;
                 Ok(fetch.folder)

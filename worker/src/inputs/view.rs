@@ -1,18 +1,18 @@
 //! The inputs that all tasks of a job share.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::{Client, ResultReader, ResultTree};
-use node::input_walks::Walks;
 use parking_lot::Mutex;
-use proto::description::{Input, InputSource, ResultsInput, Retry};
+use proto::description::{Input, InputSource, ResultsInput, Retry, WORKDIR_INPUT};
 use proto::ids::FileId;
 
 use super::change_watch::ChangeWatch;
 use super::error::InputError;
 use super::lines::LineReader;
+use super::link_trees::LinkTrees;
 use super::snapshot::Snapshot;
 use super::step::StepInputs;
 use crate::logic::job::JobSpec;
@@ -29,8 +29,9 @@ pub(crate) struct JobInputs {
     pub(super) trees: Trees,
     /// The path of the program, if the job supplies it.
     pub(crate) program: Option<PathBuf>,
-    /// The programs in the command and its script that follow no link.
-    pub(crate) walks: Walks,
+    /// The inputs that all tasks have, without the folder of `--workdir`.
+    pub(crate) shared: Vec<NamedPath>,
+    pub(crate) link_trees: Arc<LinkTrees>,
     pub(super) lines: Option<LineReader>,
     /// The inputs that are outputs of other jobs.
     pub(crate) results: Vec<JobOutputsInput>,
@@ -42,6 +43,14 @@ pub(crate) struct JobInputs {
     pub(super) copied_folders: Vec<PathBuf>,
     /// Begins with the first task that could change them.
     pub(super) watched: Mutex<Option<Watched>>,
+}
+
+/// An input, and where this worker has it.
+#[derive(Clone, Debug)]
+pub(crate) struct NamedPath {
+    /// Its path in `$REMUDA_INPUTS`.
+    pub(crate) name: String,
+    pub(crate) path: PathBuf,
 }
 
 #[derive(Debug)]
@@ -57,16 +66,12 @@ impl JobInputs {
         has_data(&self.spec) || self.step.is_some()
     }
 
-    /// Returns true if the command or the cluster asks for hard links from `job:` inputs.
-    pub(crate) fn needs_hard_links(&self) -> bool {
-        self.walks.makes_hard_links || self.results.iter().any(|input| !input.may_mount)
-    }
-
-    /// Returns the names of the inputs in the folder `inputs`.
-    pub(crate) fn common_names(&self) -> Vec<String> {
-        let named = self.spec.data_inputs().filter(|input| input.entry.is_empty());
-        let unnamed = unnamed(&self.spec).into_iter().map(|file| file.to_string());
-        named.map(|input| input.name.clone()).chain(unnamed).collect()
+    pub(crate) fn has_read_only_inputs(&self) -> bool {
+        let has_inputs = !self.shared.is_empty()
+            || self.spec.per_task_inputs().next().is_some()
+            || !self.results.is_empty()
+            || self.step.is_some();
+        has_inputs && !self.spec.description.writable_inputs
     }
 
     /// Returns the path of a task's entry of a per-task input. Unless the tree is mounted, fetches
@@ -103,10 +108,6 @@ pub(crate) struct JobOutputsInput {
     pub(crate) gap: Option<String>,
     /// The notice for its first task on results that the job passes over.
     pub(super) omission: Option<String>,
-    /// True if it is shared, and only its modes protect it.
-    pub(crate) is_exposed: bool,
-    /// False if the worker cannot mount it, or the cluster wants copies.
-    pub(super) may_mount: bool,
     /// The local path and the note on cut streams, if all tasks share the input.
     pub(super) shared: Option<(PathBuf, Option<String>)>,
     /// The task indices selected for the reading job, or for its original if it is a retry.
@@ -126,6 +127,20 @@ pub(super) fn unnamed(spec: &JobSpec) -> BTreeSet<FileId> {
         .collect();
     let listed = spec.input_files.iter().copied();
     listed.filter(|file| !file.is_nil() && !named.contains(file)).collect()
+}
+
+/// Returns [`JobInputs::shared`]. `folder` has those that are no results.
+pub(super) fn shared_inputs(
+    spec: &JobSpec,
+    folder: &Path,
+    results: &[JobOutputsInput],
+) -> Vec<NamedPath> {
+    let named =
+        spec.data_inputs().filter(|input| input.entry.is_empty() && input.name != WORKDIR_INPUT);
+    let unnamed = unnamed(spec).into_iter().map(|file| file.to_string());
+    let names = named.map(|input| input.name.clone()).chain(unnamed);
+    let in_folder = names.map(|name| NamedPath { path: folder.join(&name), name });
+    in_folder.chain(results.iter().filter_map(JobOutputsInput::shared_path)).collect()
 }
 
 pub(super) fn has_data(spec: &JobSpec) -> bool {

@@ -212,8 +212,6 @@ pub enum Effect {
     SetTimeLimit { slot: u32, limit: Duration },
     /// End the uploads and the protection of the outputs of attempts that are no longer held.
     ReleaseOutputs,
-    /// Apply these settings of the cluster to the tasks that start from now on.
-    Configure { copy_job_inputs: bool, stream_files: bool },
     /// Record that the data folder belongs to this cluster.
     Join { cluster: ClusterId },
     /// Start the worker again. The masters were restored, and may give the UUIDs of its jobs to other
@@ -654,10 +652,6 @@ impl Worker {
             NodeRegistered::TYPE => {
                 let (registered, [balancers]) = record.open::<NodeRegistered, 1>()?;
                 self.on_registered(now, &registered, balancers, network);
-                effects.push(Effect::Configure {
-                    copy_job_inputs: registered.copy_job_inputs == 1,
-                    stream_files: registered.stream_files == 1,
-                });
             }
             WorkerStatusReply::TYPE => {
                 let (reply, [runs]) = record.open::<WorkerStatusReply, 1>()?;

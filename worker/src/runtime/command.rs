@@ -7,7 +7,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use client::{Code, write_notice};
 use mount::TaskReads;
@@ -23,6 +22,7 @@ use super::conclusion::{Conclusion, FAILURE_PAUSE, conclude, reads_of};
 use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folder::TaskFolder;
+use super::input_writes;
 use super::invocation::{end_variable, progress};
 use super::listing::Private;
 use super::mirror::Mirror;
@@ -131,9 +131,6 @@ impl CommandRuntime {
         let software = setup.software.as_ref();
         let invocation = setup.invocation(context, task, folder, view);
         let mut command = invocation.command()?;
-        // A checkpoint needs the pipes, to know what the task has printed before it.
-        command.has_stream_files =
-            context.stream_files.load(Ordering::Relaxed) && !folder.has_checkpoints;
         if self.program.differs(task.spec, &command.program) {
             notes.push(Code::ChangedProgram, [CHANGED_PROGRAM.into()]);
         }
@@ -211,6 +208,15 @@ impl CommandRuntime {
         // A full disk must not pass for the verdict of a filter.
         if let Some(step) = stage.sources.step.as_mut().filter(|_| around.disk == Disk::HadRoom) {
             ended.end = step.judge(ended.end);
+        }
+        if matches!(ended.end, End::Failed { cause: Cause::None, .. })
+            && view.is_some_and(JobInputs::has_read_only_inputs)
+        {
+            // The inputs of a flow's task may be copies.
+            input_writes::explain(
+                folder,
+                !context.inputs.is_mounted() || stage.sources.step.is_some(),
+            );
         }
         stage.doubts_last_save = is_from_unasked_save
             && !has_saved

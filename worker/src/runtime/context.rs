@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use client::Client;
 use node::clock::Clock;
@@ -67,8 +67,6 @@ pub struct RuntimeContext {
     pub(crate) spare_copies: Arc<SpareCopies>,
     /// Set if the worker is a child of `remuda run`.
     pub(crate) attachment: Option<Arc<Attachment>>,
-    /// The cluster's setting of that name.
-    pub(crate) stream_files: Arc<AtomicBool>,
     /// The provider of the tasks' inputs.
     pub inputs: Inputs,
     /// The comma-separated addresses of the masters, for tasks that act as clients.
@@ -127,7 +125,6 @@ impl RuntimeContext {
             spare_copies: Arc::new(SpareCopies::new(clock, client.clone(), spawner.folder())),
             warned_jobs: WarnedJobs::default(),
             attachment: None,
-            stream_files: Arc::default(),
             storage: Arc::new(StorageView::new(clock, &client)),
             spawner,
             client,

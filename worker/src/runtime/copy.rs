@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::cancel::Cancel;
 use crate::spawn::TaskUser;
@@ -13,46 +13,6 @@ pub(super) const OWN_FOLDER: u32 = 0o700;
 
 /// The permissions that the owner of a copy always gets on its files.
 const OWN_FILE: u32 = 0o600;
-
-/// The limits of an input that each task may copy, although it might read none of it.
-const SMALL_BYTES: u64 = 2 << 20;
-const SMALL_ENTRIES: usize = 16;
-
-/// Returns true if a file or folder is cheap to copy for each task.
-pub(super) fn is_small(path: &Path) -> bool {
-    entries_if_small(path).is_some()
-}
-
-/// Returns true if it is small, and a copy in `folder` would list its entries in the same order. A mount sorts
-/// them and a disk does not, and released scripts may depend on that.
-pub(super) fn has_like_copy(path: &Path, folder: &Path) -> bool {
-    let device_of = |path: &Path| path.symlink_metadata().map(|found| found.dev()).ok();
-    entries_if_small(path).is_some_and(|entries| {
-        // The entries of one folder follow each other.
-        let has_order = entries.windows(2).any(|pair| pair[0].parent() == pair[1].parent());
-        !has_order || device_of(path) == device_of(folder)
-    })
-}
-
-/// Returns a path and all below it.
-fn entries_if_small(path: &Path) -> Option<Vec<PathBuf>> {
-    let mut paths = vec![path.to_owned()];
-    let mut bytes = 0;
-    for at in 0..=SMALL_ENTRIES {
-        let Some(path) = paths.get(at) else { return Some(paths) };
-        let found = fs::symlink_metadata(path).ok()?;
-        bytes += found.len();
-        if found.is_dir()
-            && let Ok(entries) = fs::read_dir(path)
-        {
-            paths.extend(entries.take(SMALL_ENTRIES).flatten().map(|entry| entry.path()));
-        }
-        if bytes > SMALL_BYTES || paths.len() > SMALL_ENTRIES {
-            break;
-        }
-    }
-    None
-}
 
 pub(super) fn give(path: &Path, user: Option<TaskUser>) -> io::Result<()> {
     user.map_or(Ok(()), |user| lchown(path, Some(user.uid), Some(user.gid)))
@@ -110,20 +70,11 @@ pub(super) fn copy(
     give(to, user)
 }
 
-/// The modes of the folders in a copy.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Folders {
-    AsOriginal,
-    /// A task can then remove what `cp -r` makes of them.
-    Writable,
-}
-
 /// Gives a copy the modes and times of its original. An index must not look older than its file.
-pub(super) fn copy_attributes(from: &Path, to: &Path, folders: Folders) -> io::Result<()> {
+pub(super) fn copy_attributes(from: &Path, to: &Path) -> io::Result<()> {
     each_pair(from, to, &|original, copy| {
         copy.set_modified(original.modified()?)?;
-        let added = if original.is_dir() && folders == Folders::Writable { OWN_FOLDER } else { 0 };
-        copy.set_permissions(Permissions::from_mode(original.mode() | added))
+        copy.set_permissions(original.permissions())
     })
 }
 

@@ -1,16 +1,15 @@
-//! The mounts with which one task's inputs look like files of its own, without a copy.
-//!
-//! They need a worker that runs as root. Other workers leave the inputs as they are.
+//! The mounts with which one task's inputs appear at their places, without a copy. They need root.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use mount::Overlay;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
-use super::copy::{OWN_FOLDER, make_folder};
+use super::copy::make_folder;
+use crate::inputs::read_only;
 
 /// Dropping this value unmounts all.
 #[derive(Debug, Default)]
@@ -21,18 +20,16 @@ impl InputMounts {
         self.0.is_empty()
     }
 
-    /// Lays a private, writable layer over a file or folder, in the new folder `own`. Returns the
-    /// input's path in it, which has the same last part.
-    pub(super) fn make_writable(&mut self, input: &Path, own: &Path) -> io::Result<PathBuf> {
-        let (Some(around), Some(name)) = (input.parent(), input.file_name()) else {
-            return Ok(input.to_owned());
-        };
-        let [upper, work, merged] = ["upper", "work", "merged"].map(|name| own.join(name));
-        for folder in [own, &upper, &work, &merged] {
-            DirBuilder::new().mode(OWN_FOLDER).create(folder)?;
-        }
-        let is_mounted = self.add(Overlay::mount(around, &upper, &work, &merged));
-        Ok(if is_mounted { merged.join(name) } else { input.to_owned() })
+    /// Makes a folder read-only, also for root.
+    pub(super) fn protect(&mut self, folder: &Path) -> io::Result<()> {
+        self.bind(folder, folder)?;
+        Ok(read_only::remount(folder)?)
+    }
+
+    /// Shows an input at a path that [`make_mount_point`] has prepared.
+    pub(super) fn bind(&mut self, input: &Path, at: &Path) -> io::Result<()> {
+        self.0.push(Overlay::bind(input, at)?);
+        Ok(())
     }
 
     /// Shows a folder of a mount at the new path `at`. Returns false if that path is still free.
@@ -42,36 +39,27 @@ impl InputMounts {
         }
         make_folder(at)?;
         // A mount would end the hard links that a task can make from its own disk.
-        let is_shown = !is_on_disk_of(input, at)? && self.add(Overlay::bind(input, at));
+        let is_shown = !is_on_disk_of(input, at)? && self.bind(input, at).is_ok();
         if !is_shown {
             fs::remove_dir(at)?;
         }
         Ok(is_shown)
     }
+}
 
-    /// Works like [`InputMounts::show_folder`] for a file.
-    pub(super) fn show_file(&mut self, input: &Path, at: &Path) -> io::Result<bool> {
-        if !input.symlink_metadata()?.is_file() {
-            return Ok(false);
-        }
-        File::create_new(at)?;
-        let is_shown = !is_on_disk_of(input, at)? && self.add(Overlay::bind(input, at));
-        if !is_shown {
-            fs::remove_file(at)?;
-        }
-        Ok(is_shown)
-    }
-
-    fn add(&mut self, mounted: io::Result<Overlay>) -> bool {
-        let added = mounted.map(|mount| self.0.push(mount));
-        added
-            .inspect_err(|error| tracing::debug!(%error, "an input gets no mount of its own"))
-            .is_ok()
+impl Drop for InputMounts {
+    fn drop(&mut self) {
+        // A later mount may lie on an earlier one.
+        while self.0.pop().is_some() {}
     }
 }
 
+pub(super) fn make_mount_point(input: &Path, at: &Path) -> io::Result<()> {
+    if is_folder(input) { fs::create_dir(at) } else { File::create_new(at).map(drop) }
+}
+
 /// Never follows a user's link: the worker may have more privileges than the task.
-pub(super) fn is_folder(input: &Path) -> bool {
+fn is_folder(input: &Path) -> bool {
     input.symlink_metadata().is_ok_and(|found| found.is_dir())
 }
 

@@ -7,18 +7,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use proto::description::{Input, PlaceholderValues, STDIN_INPUT};
+use proto::description::{Input, PlaceholderValues};
 use proto::ids::TaskIndex;
 use proto::tree::ModificationTime;
 
 use super::cancel::Cancel;
-use super::copy::{Folders, copy, copy_attributes, give, has_like_copy, is_small, make_folder};
+use super::copy::{copy, give};
 use super::folder::TaskFolder;
-use super::input_mounts::is_folder;
-use super::per_task_inputs::{PerTaskInputs, TaskInput, runs_as_root};
+use super::per_task_inputs::{PerTaskInputs, TaskInput};
 use crate::inputs::dates::Dates;
 use crate::inputs::placeholders::entry_path;
-use crate::inputs::{InputError, Inputs, JobInputs, Shown, TaskResults, is_link};
+use crate::inputs::{InputError, Inputs, JobInputs, NamedPath, Shown, is_link};
 
 /// The search for the inputs of one task.
 pub(super) struct InputSearch<'a> {
@@ -84,20 +83,17 @@ impl InputSearch<'_> {
             if only.file_type().map_err(unreadable)?.is_symlink() {
                 return Err(is_link(&input.name, path));
             }
-            let found = self.input_at(&input.name, only.path());
-            return Ok(Some(TaskInput { has_own_name: true, ..found }));
+            return Ok(Some(input_at(&input.name, only.path())));
         }
         let file_name = Path::new(OsStr::from_bytes(path)).file_name();
         let Some(file_name) = file_name.filter(|_| view.spec.options.fills_inputs) else {
             let found = view.entry(input, path, destination, cancel)?;
-            let has_own_name = found.file_name() == file_name;
-            return Ok(Some(TaskInput { has_own_name, ..self.input_at(&input.name, found) }));
+            return Ok(Some(input_at(&input.name, found)));
         };
         make_open_folder(&destination).map_err(unreadable)?;
         destination.push(file_name);
         let mut found =
-            self.input_at(&input.name, view.entry(input, path, destination.clone(), cancel)?);
-        found.has_own_name = true;
+            input_at(&input.name, view.entry(input, path, destination.clone(), cancel)?);
         if found.path.is_dir() || found.path == destination {
             return Ok(Some(found));
         }
@@ -120,10 +116,10 @@ impl InputSearch<'_> {
         number: usize,
         modified: ModificationTime,
     ) -> Result<TaskInput, InputError> {
-        let InputSearch { view, folder, cancel, .. } = *self;
+        let InputSearch { view, folder, .. } = *self;
         let results = &view.results[number];
         let destination = folder.path().join(format!("results-{number}"));
-        let TaskResults { name, mut path, content } = results.for_task(
+        let NamedPath { name, path } = results.for_task(
             (self.origin, self.placeholders),
             &destination,
             modified,
@@ -131,38 +127,7 @@ impl InputSearch<'_> {
             self.provider,
             self.mounted,
         )?;
-        let needs_copy = if results.is_exposed {
-            // No mode keeps root from writing to it.
-            runs_as_root(folder)
-        } else {
-            name != STDIN_INPUT && self.is_copied_for_links(&path)
-        };
-        if needs_copy && !view.spec.description.writable_inputs && !view.walks.locks(&name) {
-            let private = destination.join(path.file_name().unwrap_or_default());
-            make_folder(&destination)
-                .and_then(|()| copy(&path, &private, None, cancel))
-                .and_then(|()| copy_attributes(&path, &private, Folders::Writable))
-                .map_err(|error| cannot_copy(&name, &error, cancel))?;
-            path = private;
-        }
-        let has_own_name = !is_folder(&path);
-        Ok(TaskInput { content, has_own_name, ..self.input_at(&name, path) })
-    }
-
-    /// Returns true if a task gets a copy of a mounted `job:` input, so that it can make hard links. Those
-    /// do not cross mounts, and Linux refuses them to the files of another user.
-    fn is_copied_for_links(&self, input: &Path) -> bool {
-        let InputSearch { provider, view, folder, .. } = *self;
-        // One among the common inputs spares the task a folder of its own.
-        let stays_common = !(view.walks.makes_hard_links && provider.is_in_mount(input));
-        let is_in_its_place =
-            input.starts_with(folder.path()) || input.starts_with(&view.inputs) && stays_common;
-        let may_link = folder.user().is_none() || runs_as_root(folder);
-        let is_harmless = || has_like_copy(input, folder.path());
-        may_link
-            && !is_in_its_place
-            && view.spec.options.checkpoint.is_none()
-            && if view.walks.may_make_hard_links { is_small(input) } else { is_harmless() }
+        Ok(input_at(&name, path))
     }
 
     /// Points an input's placeholder to a copy that belongs to the task.
@@ -175,18 +140,10 @@ impl InputSearch<'_> {
         copy(&input.path, &input.placeholder_path, self.folder.user(), self.cancel)?;
         give(&parent, self.folder.user())
     }
+}
 
-    fn input_at(&self, name: &str, path: PathBuf) -> TaskInput {
-        TaskInput {
-            name: name.to_owned(),
-            is_copy: path.starts_with(self.folder.path()),
-            placeholder_path: path.clone(),
-            path,
-            is_writable: false,
-            has_own_name: false,
-            content: None,
-        }
-    }
+fn input_at(name: &str, path: PathBuf) -> TaskInput {
+    TaskInput { name: name.to_owned(), placeholder_path: path.clone(), path, is_writable: false }
 }
 
 fn cannot_copy(name: &str, error: &io::Error, cancel: &Cancel) -> InputError {

@@ -329,7 +329,6 @@ pub(super) fn command_in(
         stderr: into_bytes(folder.stderr()),
         print_mark: None,
         has_named_pipes: folder.has_checkpoints,
-        has_stream_files: false,
         pid_file: into_bytes(folder.path().join(PID_FILE)),
     }
 }

@@ -15,12 +15,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use client::{Code, write_notice};
 use node::clock::time_of_day;
 use node::descriptors::path_of;
-use template::pattern::Pattern;
 use parking_lot::Mutex;
 use proto::description::{FOR_GET_VARIABLE, PlaceholderValues};
 use proto::ids::JobId;
 use proto::limits::TREE_DEPTH;
 use rustix::fs::OFlags;
+use template::pattern::Pattern;
 
 use super::folder::OUTPUTS;
 use super::inside::{open_inside, open_root};

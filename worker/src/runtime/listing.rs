@@ -17,13 +17,13 @@ use std::sync::{Arc, OnceLock};
 
 use client::{Code, write_notice};
 use node::keys::holds_keys_with;
-use template::pattern::Pattern;
 use proto::description::PATH_BYTES;
 use proto::flow::{self, TimesByPath};
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
 use proto::mirror::MirrorReport;
 use proto::tree::ModificationTime;
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
+use template::pattern::Pattern;
 
 use super::cancel::Cancel;
 use super::folder::{OUTPUTS, TaskFolder};

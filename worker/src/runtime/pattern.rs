@@ -1,7 +1,7 @@
 //! Fills the placeholders in a pattern of `--output`.
 
-use template::pattern::escape;
 use proto::description::{PATH_BYTES, substitute};
+use template::pattern::escape;
 
 /// Puts a task's values into the text of a pattern, so that they match only themselves. The error
 /// is a message for the user.

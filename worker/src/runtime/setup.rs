@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::{Code, Notes};
-use node::input_walks::advice_for_link;
 use proto::description::PlaceholderValues;
 use proto::flow::INPUTS_FOLDER;
 
@@ -105,7 +104,7 @@ impl Setup {
                 mounted: &mut stage.mounted,
             };
             own = search.find_all(dates)?;
-            inputs = stage.set_inputs(&context.inputs, view, &mut own, dates, folder, cancel)?;
+            inputs = stage.set_inputs(&context.inputs, view, &own, folder, cancel)?;
         }
         stage.sources.is_tree = options.is_transfer;
         if description.writable_inputs {
@@ -130,10 +129,6 @@ impl Setup {
         stage.show_step_inputs(task.spec, folder, cancel)?;
         let mut notes = Notes::default();
         notes.push(Code::IncompleteInput, input_gaps);
-        // Only a worker reads the scripts that the command names.
-        if let Some(view) = view {
-            notes.push(Code::LinkedInput, own.missed_link(view, &inputs).map(advice_for_link));
-        }
         notes.push(Code::Checkpoint, resumed.as_ref().and_then(|resumed| resumed.note.clone()));
         if options.autosaves && stable_paths.is_none() {
             notes.push(Code::Checkpoint, [UNSTABLE.to_owned()]);

@@ -14,6 +14,7 @@ use proto::status::Cause;
 use super::cancel::Cancel;
 use super::error::RunError;
 use super::folder::TaskFolder;
+use super::input_folder::InputFolder;
 use super::input_mounts::InputMounts;
 use super::leftovers::{Leftovers, WarnedJobs};
 use super::listing::{Listing, Sources};
@@ -22,9 +23,8 @@ use super::per_task_inputs::PerTaskInputs;
 use super::step::StepTask;
 use super::task::Task;
 use super::writable_inputs::WritableInputs;
-use crate::inputs::dates::Dates;
 use crate::inputs::placeholders::origin;
-use crate::inputs::{Inputs, JobInputs, Shown};
+use crate::inputs::{Inputs, JobInputs, LinkTree, Shown};
 use crate::logic::job::JobSpec;
 use crate::spawn::TaskUser;
 
@@ -36,6 +36,7 @@ pub(super) struct Stage {
     mounts: InputMounts,
     /// The inputs that are mounted for this task alone.
     pub(super) mounted: Vec<Shown>,
+    link_tree: Option<LinkTree>,
     /// True if the task starts from the save before its last one.
     pub(super) skips_last_save: bool,
     /// True if it has failed right after going on from a save that its worker made unasked.
@@ -53,6 +54,7 @@ impl Stage {
             layer: None,
             mounts: InputMounts::default(),
             mounted: Vec::new(),
+            link_tree: None,
             skips_last_save: false,
             doubts_last_save: false,
         }
@@ -174,8 +176,7 @@ impl Stage {
         &mut self,
         provider: &Inputs,
         view: &JobInputs,
-        own: &mut PerTaskInputs,
-        dates: Dates,
+        own: &PerTaskInputs,
         folder: &TaskFolder,
         cancel: &Cancel,
     ) -> Result<PathBuf, RunError> {
@@ -185,15 +186,9 @@ impl Stage {
             let layer = WritableInputs::over(&view.inputs, own, folder, cancel);
             self.layer = Some(layer.map_err(RunError::of_copying)?);
         } else {
-            own.allow_changes(view, folder, &mut self.mounts)?;
-            let in_mount = own.in_mount(provider, view, dates, &mut self.mounted)?;
-            // The links of a checkpoint from another worker may lead into the folder on the disk.
-            if in_mount.is_none() || spec.options.checkpoint.is_some() {
-                inputs = own
-                    .beside(view, folder, &mut self.mounts, dates, cancel)
-                    .map_err(RunError::of_copying)?;
-            }
-            inputs = in_mount.unwrap_or(inputs);
+            let Stage { mounts, mounted, link_tree, .. } = self;
+            inputs =
+                InputFolder { mounts, mounted, link_tree }.make(provider, view, own, folder)?;
             self.sources.inputs.extend([view.inputs.clone(), inputs.clone()]);
             self.sources.inputs.extend(own.paths().map(PathBuf::from));
         }

@@ -9,7 +9,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use client::{Client, Selection};
-use template::placeholders::fill_arguments;
 use proto::description::{JobDescription, Program, Runtime};
 use proto::flow::{InputKind, Outcome, Report, Skip, StepRules};
 use proto::ids::FileId;
@@ -18,6 +17,7 @@ use proto::limits::ARGUMENT_BYTES;
 use proto::segment::Output;
 use proto::status::{Cause, OutputKind};
 use proto::time::Duration;
+use template::placeholders::fill_arguments;
 
 use super::cancel::Cancel;
 use super::folder::TaskFolder;
@@ -144,7 +144,7 @@ impl StepTask {
         // The clock of files lags a little.
         let time = dates.latest.unwrap_or_else(|| time_ago(Duration::from_secs(1)));
         let layout = std::mem::take(&mut self.layout);
-        let times = step_times::of(&layout, self.rules.needs_times, time);
+        let times = step_times::moved_before(layout.times, time);
         let selection = Selection::of_outputs(layout.outputs, times.clone());
         if selection.stored_files().next().is_some()
             && let Some(mounted) = inputs.show_alone(&selection, time)?
@@ -212,8 +212,10 @@ impl StepTask {
                 .map_err(|error| {
                     InputError::Trouble(format!("cannot write the command: {error}"))
                 })?;
-            *text =
-                template::shell::line_of(&[b".".to_vec(), path.into_os_string().into_encoded_bytes()]);
+            *text = template::shell::line_of(&[
+                b".".to_vec(),
+                path.into_os_string().into_encoded_bytes(),
+            ]);
         }
         Ok(filled)
     }

@@ -11,7 +11,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
 use super::cancel::Cancel;
-use super::copy::{Folders, OWN_FOLDER, copy, copy_attributes, copy_times, give};
+use super::copy::{OWN_FOLDER, copy, copy_attributes, copy_times, give};
 use super::folder::TaskFolder;
 use super::input_mounts::InputMounts;
 use super::shown_inputs::{Contents, ShownInputs, paths_below};
@@ -83,7 +83,7 @@ fn place(
         Form::Linked => symlink(original, at),
         Form::ReadOnly => {
             copy(original, &unfinished, folder.user(), cancel)?;
-            copy_attributes(original, &unfinished, Folders::AsOriginal)?;
+            copy_attributes(original, &unfinished)?;
             move_read_only(&unfinished, at)
         }
     }

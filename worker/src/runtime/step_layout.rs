@@ -18,8 +18,6 @@ pub(super) struct StepLayout {
     pub(super) paths: Vec<Vec<Vec<u8>>>,
     /// The times that the files had where they were made, as far as those are known.
     pub(super) times: TimesByPath,
-    /// The path of each file or folder of the inputs, in their order, and true for a folder.
-    pub(super) tops: Vec<(Vec<u8>, bool)>,
 }
 
 /// A file or folder at its path.
@@ -73,7 +71,6 @@ fn place(
     let mut clashing = BTreeSet::new();
     let mut paths = vec![Vec::new(); rules.len()];
     let mut times = TimesByPath::new();
-    let mut tops = Vec::new();
     for (input, InputFile { folder, file, times: own_times, .. }) in all() {
         let path = path_of(input, folder, file);
         if !own_times.is_empty() {
@@ -83,7 +80,6 @@ fn place(
                 files.filter_map(|(old, new)| Some((new.name, *own_times.get(&old.name)?))),
             );
         }
-        tops.push((path.clone(), file.outputs.iter().any(|output| !output.name.is_empty())));
         paths[input].push(path.clone());
         if let Some(other) = placed.insert(path, Placed { input, file }) {
             clashing.extend([input, other.input]);
@@ -114,5 +110,5 @@ fn place(
         outputs.extend(file.moved_to(path));
     }
     outputs.sort_by(|one, other| one.name.cmp(&other.name));
-    if clashing.is_empty() { Ok(StepLayout { outputs, paths, times, tops }) } else { Err(clashing) }
+    if clashing.is_empty() { Ok(StepLayout { outputs, paths, times }) } else { Err(clashing) }
 }

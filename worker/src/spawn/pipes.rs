@@ -116,12 +116,6 @@ impl StreamPipe {
         self.reader.as_fd()
     }
 
-    /// Returns the file itself, for a process that does not use the pipe.
-    pub(super) fn file(&self) -> io::Result<BorrowedFd<'_>> {
-        fcntl_setfl(&self.file, OFlags::APPEND)?;
-        Ok(self.file.as_fd())
-    }
-
     pub(super) fn writer(&self) -> BorrowedFd<'_> {
         self.writer.as_ref().expect("the process has not ended").as_fd()
     }

@@ -550,11 +550,7 @@ fn start(
     let mark = command.print_mark.as_deref();
     let pipe = |path| StreamPipe::to(path, mark, command.has_named_pipes);
     let pipes = [pipe(&command.stdout)?, pipe(&command.stderr)?];
-    let [stdout, stderr] = if command.has_stream_files {
-        [pipes[0].file()?, pipes[1].file()?]
-    } else {
-        pipes.each_ref().map(StreamPipe::writer)
-    };
+    let [stdout, stderr] = pipes.each_ref().map(StreamPipe::writer);
     let streams = [named.as_ref().unwrap_or(stdin).as_fd(), stdout, stderr];
     let first = processes::ticks();
     let pid = launch(command, streams, entrance.map(AsFd::as_fd))?;
@@ -621,7 +617,6 @@ mod tests {
             stderr: place("stderr"),
             print_mark: None,
             has_named_pipes: false,
-            has_stream_files: false,
             pid_file: place("process"),
         };
         let nothing = File::open("/dev/null").unwrap();

@@ -78,8 +78,6 @@ pub(crate) struct Command {
     pub(crate) print_mark: Option<Vec<u8>>,
     /// True if the streams pass through pipes beside their files, into which the worker can look.
     pub(crate) has_named_pipes: bool,
-    /// True if the process gets the files of its streams, instead of pipes to them.
-    pub(crate) has_stream_files: bool,
     /// The PID file that identifies the process to a later incarnation.
     pub(crate) pid_file: Vec<u8>,
 }

@@ -63,32 +63,7 @@ pub(crate) fn advice(
     let time = limit(Cause::TimeLimit, time);
     let of_usage = [cpus(job, usage), short_tasks(status, job, usage), slow_worker(usage)];
     let of_usage = of_usage.into_iter().filter(|_| !job.has_checkpoints);
-    [memory, sizes, time]
-        .into_iter()
-        .chain(of_usage)
-        .flatten()
-        .chain(settings(job, failures))
-        .collect()
-}
-
-/// Names the settings for scripts of release 0.3.0, if tasks have failed with the system's error that
-/// such a script gets now.
-fn settings(job: &Description, failures: &[FailureGroup]) -> Vec<Advice> {
-    let has_said = |errors: &[&str]| {
-        let mut messages = failures.iter().flat_map(|group| &group.messages);
-        !job.is_python
-            && messages.any(|message| errors.iter().any(|error| message.ending.contains(error)))
-    };
-    let setting =
-        |name, text: &str| hint(text.to_owned(), format!("remuda cluster setting {name} 1"));
-    let mut all = Vec::new();
-    if has_said(&["cross-device link", "Read-only file system", "resource busy"]) {
-        all.push(setting("copy_job_inputs", "A job: input is a mount. If a task must link or change its files, an admin can have them copied."));
-    }
-    if has_said(&["Illegal seek", "not seekable", "Invalid argument"]) {
-        all.push(setting("stream_files", "Standard output is a pipe. If a task must sync or seek it, an admin can make it a file."));
-    }
-    all
+    [memory, sizes, time].into_iter().chain(of_usage).flatten().collect()
 }
 
 fn hint(text: String, flag: String) -> Advice {

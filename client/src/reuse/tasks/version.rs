@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use node::logic::numbering::Numbering;
 use proto::description::{
-    FullDescription, JobDescription, Options, PATH_BYTES, Runtime, SCRIPTS_VARIABLE,
-    WALKS_VARIABLE, WORKDIR_INPUT,
+    FullDescription, JobDescription, Options, PATH_BYTES, REAL_INPUTS_VARIABLE, Runtime,
+    SCRIPTS_VARIABLE, WORKDIR_INPUT,
 };
 use proto::ids::JobId;
 
@@ -108,7 +108,9 @@ impl<'a> Version<'a> {
             SCRIPTS_VARIABLE => {
                 "a script at an absolute path was edited, or not compared before".to_owned()
             }
-            WALKS_VARIABLE => "find, tar or grep may have missed inputs that were links".to_owned(),
+            REAL_INPUTS_VARIABLE => {
+                "its inputs were links, which find and tar pass over".to_owned()
+            }
             _ => format!("the variable {name} differs"),
         })
     }

@@ -28,7 +28,6 @@ use crate::logic::replicated::applying::output::{AnsweredRun, Output};
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::work::job_status::job_status;
 use crate::logic::replicated::work::jobs::verdict_run;
-use crate::logic::replicated::work::task_settings::{COPY_JOB_INPUTS_KEY, STREAM_FILES_KEY};
 
 /// How long a refused peer waits before it retries, in milliseconds.
 const RETRY_MS: u32 = 50;
@@ -347,8 +346,6 @@ impl Master {
             ring_version: self.cluster().rings.newest().0,
             is_drained: self.cluster().profiles.drain(node).is_some().into(),
             worker_count: nodes.worker_count(),
-            copy_job_inputs: u8::from(self.cluster().setting(COPY_JOB_INPUTS_KEY, 0) > 0),
-            stream_files: u8::from(self.cluster().setting(STREAM_FILES_KEY, 0) > 0),
             ..NodeRegistered::default()
         };
         let balancers = nodes.balancer_addresses(known.group);

@@ -125,7 +125,8 @@ impl NodeCollector {
                         EntryKind::Tree { tree, length } => self.need(*tree, *length, node),
                         EntryKind::File { .. }
                         | EntryKind::Link { .. }
-                        | EntryKind::Alias { .. } => {}
+                        | EntryKind::Alias { .. }
+                        | EntryKind::FileAlias { .. } => {}
                     }
                 }
             }
@@ -144,9 +145,11 @@ impl NodeCollector {
 fn shown(item: &Item, parent: u32) -> Node {
     let ModificationTime { seconds, nanoseconds } = item.modified.unwrap_or(NO_TIME);
     let (mode, kind) = match &item.what {
-        EntryKind::Folder { .. } | EntryKind::Tree { .. } | EntryKind::Alias { .. } => {
-            (item.mode, NodeKind::Folder)
-        }
+        // Only the plain mount shows aliases.
+        EntryKind::Folder { .. }
+        | EntryKind::Tree { .. }
+        | EntryKind::Alias { .. }
+        | EntryKind::FileAlias { .. } => (item.mode, NodeKind::Folder),
         EntryKind::File { file, length } => {
             (item.mode, NodeKind::File { file: *file, length: *length })
         }

@@ -16,5 +16,4 @@ pub mod retention;
 pub(crate) mod reuses;
 pub(crate) mod stops;
 pub mod submissions;
-pub mod task_settings;
 pub mod tasks;
