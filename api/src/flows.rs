@@ -8,7 +8,6 @@
 
 mod earlier;
 mod fetch;
-mod fetch_record;
 mod file;
 mod files;
 mod graph;

@@ -66,13 +66,14 @@ mod asynchronous;
 pub mod blocking;
 mod command;
 mod error;
+mod fetch;
 mod file_rows;
 #[doc(hidden)]
 pub mod flags;
 #[doc(hidden)]
 pub mod flows;
 mod front_end;
-mod layout;
+
 mod local;
 #[doc(hidden)]
 pub mod options;
@@ -96,8 +97,8 @@ pub use crate::asynchronous::lock::{Lock, LockMode};
 pub use crate::asynchronous::results::{Log, TaskResult};
 pub use crate::command::{Command, Input};
 pub use crate::error::{Error, ErrorKind, Result};
+pub use crate::fetch::Layout;
 pub use crate::flows::{FlowFile, FlowRow, FlowStatus, PlannedStep, StepStatus};
-pub use crate::layout::Layout;
 pub use crate::options::{Limits, Settings};
 pub use crate::requests::retry::Retry;
 pub use crate::requests::source::Source;

@@ -15,7 +15,6 @@ mod dry_run;
 mod file_patterns;
 mod flow;
 mod inputs;
-mod kept_for_get;
 mod notes;
 mod plan;
 mod read;

@@ -111,7 +111,7 @@ pub use crate::results::accounting::Accounting;
 pub use crate::results::arrivals::{Arrival, Results};
 pub use crate::results::output_paths::{OutputAt, at as output_at, output_path, owned_output};
 pub use crate::results::outputs::{
-    CutStreams, Outputs, ResultReader, ResultTree, Selection, content_id, output_length,
+    CutStreams, Outputs, ResultReader, ResultTree, Selection, TaskFiles, content_id, output_length,
 };
 pub use crate::results::sections::{JobSection, Sections};
 pub use crate::results::step_results::{OutputMatch, StepResult};

@@ -33,12 +33,12 @@ pub use self::files::NamedFile;
 pub use self::labels::Labels;
 pub use self::noop::{Noop, NoopOutcome};
 pub use self::options::{
-    After, CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, DEFAULT_GRACE, FOR_GET_FOLDER,
-    FOR_GET_VARIABLE, IMAGE_INPUT, IN_START_FOLDER, LAST_SAVE_TIME, LOCAL_RUN_LABEL,
+    ALL_VISIBLE, After, CONDA_INPUT, CONDA_PREFIX, CONDA_STARTER, DEFAULT_GRACE, FOR_GET_VARIABLE,
+    IMAGE_INPUT, IN_START_FOLDER, LAST_SAVE_TIME, LEFT_FOLDER, LOCAL_RUN_LABEL,
     MACHINE_CREDENTIALS_VARIABLE, MIRROR_ROOT, MemorySize, NUMBERING_VARIABLE, Options,
     REAL_INPUTS_VARIABLE, ResultsInput, SLOT_VARIABLE, STDIN_INPUT, Settings, Start,
     THREADS_VARIABLE, TRANSFER_ENTRY, TRANSFER_TIMEOUT_VARIABLE, VARIABLES_FILE, WORKDIR_INPUT,
-    name_for_get,
+    left_name,
 };
 pub use self::placeholders::{PATH_BYTES, PlaceholderValues, input_placeholder, substitute};
 pub use self::settings::FullDescription;

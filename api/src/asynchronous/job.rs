@@ -11,7 +11,7 @@ use crate::asynchronous::feed::Feed;
 use crate::asynchronous::results::{Log, TaskResult};
 use crate::blocking::{self, Look};
 use crate::error::Result;
-use crate::layout::Layout;
+use crate::fetch::Layout;
 use crate::requests::retry::Retry;
 use crate::requests::source::Source;
 use crate::view::{

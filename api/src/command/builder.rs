@@ -16,8 +16,8 @@ use uuid::Uuid;
 
 use super::input::Input;
 use crate::error::Error;
+use crate::fetch::Layout;
 use crate::front_end::FrontEnd;
-use crate::layout::Layout;
 use crate::options::{Limits, Settings};
 use crate::requests::source::Source;
 

@@ -14,8 +14,8 @@ use super::submit::Submit;
 use super::{inputs, parameters, reading};
 use crate::command::{Command, Directives, Identity, Input, Program, Start, Tasks};
 use crate::error::{Error, Result};
+use crate::fetch::Layout;
 use crate::front_end::FrontEnd;
-use crate::layout::Layout;
 
 impl Submit {
     /// Returns the job of the command line, or the jobs of `--file`. The script of a single job may

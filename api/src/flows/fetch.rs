@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use client::{Client, Code, Notes, StepResult, content_id, local_id};
+use client::{Client, Code, Notes, StepResult};
 use node::logic::range_set::RangeSet;
 use node::text::first_few;
 use proto::flow::Outcome;
@@ -15,25 +15,30 @@ use proto::segment::Output;
 use proto::status::{OutputKind, TaskState};
 use template::placeholders::{Values, fill, fill_pattern, names};
 
-use super::fetch_record::{self, FetchRecord, Written};
 use super::graph::Graph;
 use super::history::{RunStep, RunTask, each_result, find_job};
-use super::project::Project;
+use super::project::{Project, state_file};
 use super::run::FlowRun;
 use super::step::Get;
 use crate::error::{Error, Result};
-use crate::layout::stamp_of;
+use crate::fetch::{Claims, Record, Writer};
 use crate::local::home::with_home;
 
 struct Fetch<'a> {
     client: &'a Client,
-    folder: &'a Path,
-    /// By their paths from that folder.
-    wanted: BTreeMap<Vec<u8>, Output>,
-    empty_folders: Vec<Vec<u8>>,
-    record: FetchRecord,
+    /// By their paths from the project's folder.
+    wanted: Claims<Output>,
+    empty_folders: Vec<PathBuf>,
     /// None of them keeps the other files from being fetched.
     problems: Vec<String>,
+}
+
+fn place_of_record(folder: &Path, flow: &str) -> PathBuf {
+    state_file(folder, flow, "fetched")
+}
+
+pub(super) fn read_record(folder: &Path, flow: &str) -> Record {
+    Record::read(&place_of_record(folder, flow))
 }
 
 /// Returns a path with a task's values, none of which may lead it elsewhere.
@@ -109,41 +114,35 @@ impl FlowRun {
         let client = &self.cluster.with_umask();
         let mut fetch = Fetch {
             client,
-            folder,
-            wanted: BTreeMap::new(),
+            wanted: Claims::default(),
             empty_folders: Vec::new(),
-            record: fetch_record::read(folder, flow),
             problems: Vec::new(),
         };
         for step in self.run.steps.iter().filter(|step| !step.gets.is_empty()) {
             fetch.add_step(step)?;
         }
-        let missing = fetch.missing(overwrites)?;
-        fetch_record::write(folder, flow, &fetch.record)?;
-        let written = fetch.write(&missing);
-        // A file that was in the way has an entry without any content.
-        fetch.record.retain(|path, written| {
-            !written.contents.is_empty() && folder.join(OsStr::from_bytes(path)).is_file()
-        });
-        fetch_record::write(folder, flow, &fetch.record)?;
+        let mut writer = Writer::new(client, folder, read_record(folder, flow), overwrites);
+        for (path, output) in fetch.wanted.iter() {
+            writer.plan(path, output)?;
+        }
+        let place = place_of_record(folder, flow);
+        writer.save(&place)?;
+        let written = fetch.write(&mut writer);
+        writer.save(&place)?;
         written?;
+        fetch.problems.append(&mut writer.blocked);
         if !fetch.problems.is_empty() {
             return Err(Error::failed(format!("{} files are not fetched: {}", fetch.problems.len(), first_few(fetch.problems)))
                 .with_hint("mend the cause, and run again; `remuda get --file FILE --overwrite` also replaces your own files"));
         }
         let mut notes = Notes::default();
-        notes.push(
-            Code::Fetched,
-            (!missing.is_empty())
-                .then(|| format!("{} of {} files fetched", missing.len(), fetch.wanted.len())),
-        );
-        let stale = Vec::from_iter(
-            fetch
-                .record
-                .keys()
-                .filter(|path| !fetch.wanted.contains_key(*path))
-                .map(|path| shown(path)),
-        );
+        if let count @ 1.. = writer.missing().len() {
+            notes.push(
+                Code::Fetched,
+                [format!("{count} of {} files fetched", writer.wanted_count())],
+            );
+        }
+        let stale = Vec::from_iter(writer.stale_files().map(|path| path.display().to_string()));
         if !stale.is_empty() {
             notes.push(
                 Code::StaleFiles,
@@ -222,9 +221,9 @@ impl Fetch<'_> {
                             shown(&path)
                         ));
                     } else if output.kind == OutputKind::Folder {
-                        self.empty_folders.push(path);
+                        self.empty_folders.push(OsStr::from_bytes(&path).into());
                     } else if output.kind == OutputKind::File
-                        && self.wanted.insert(path.clone(), output).is_some()
+                        && self.wanted.add(OsStr::from_bytes(&path).as_ref(), output).is_err()
                     {
                         return Err(clash(&path));
                     }
@@ -234,61 +233,10 @@ impl Fetch<'_> {
         Ok(())
     }
 
-    /// Returns the paths that lack their content and may get it, and adds that content to the record.
-    fn missing(&mut self, overwrites: bool) -> Result<Vec<Vec<u8>>> {
-        let mut missing = Vec::new();
-        for (key, output) in &self.wanted {
-            let path = self.folder.join(OsStr::from_bytes(key));
-            let wanted = content_id(output)?;
-            let written = self.record.entry(key.clone()).or_default();
-            if let Ok(found) = path.symlink_metadata() {
-                let content = match written.stamp {
-                    _ if !found.is_file() => None,
-                    Some(stamp) if stamp == stamp_of(&found) => written.contents.first().copied(),
-                    _ => Some(local_id(&path)?),
-                };
-                let mode = Some(output.mode);
-                if content == Some(wanted) && written.mode.or(mode) == mode {
-                    *written =
-                        Written { contents: vec![wanted], stamp: Some(stamp_of(&found)), mode };
-                    continue;
-                }
-                let is_fetched = content.is_some_and(|content| written.contents.contains(&content));
-                if found.is_dir() || !is_fetched && !overwrites {
-                    self.problems.push(format!("{} exists with other content", shown(key)));
-                    continue;
-                }
-            }
-            written.contents.push(wanted);
-            written.stamp = None;
-            missing.push(key.clone());
-        }
-        Ok(missing)
-    }
-
-    fn write(&mut self, missing: &[Vec<u8>]) -> Result<()> {
-        let make = |folder: &Path| {
-            std::fs::create_dir_all(folder)
-                .map_err(|error| Error::cannot(format!("make {}", folder.display()), &error))
-        };
-        self.empty_folders
-            .iter()
-            .try_for_each(|key| make(&self.folder.join(OsStr::from_bytes(key))))?;
-        let mut folders = BTreeSet::<PathBuf>::new();
-        for key in missing {
-            let path = self.folder.join(OsStr::from_bytes(key));
-            let folder = path.with_file_name("");
-            if folders.insert(folder.clone()) {
-                make(&folder)?;
-                _ = client::remove_leftovers(&folder);
-            }
-            let output = &self.wanted[key];
-            self.client.get_output(output, &path, &mut |_| {})?;
-            let stamp = path.symlink_metadata().ok().map(|found| stamp_of(&found));
-            self.record.insert(
-                key.clone(),
-                Written { contents: vec![content_id(output)?], stamp, mode: Some(output.mode) },
-            );
+    fn write(&self, writer: &mut Writer<'_>) -> Result<()> {
+        self.empty_folders.iter().try_for_each(|folder| writer.make_folder(folder))?;
+        for (path, output) in self.wanted.iter() {
+            writer.write(path, output)?;
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use client::{Code, Notes};
 use proto::flow::{INPUTS_FOLDER, InputKind, InputRule, SearchPath};
 use template::placeholders::{Slot, fill, names, slots};
 
-use super::fetch_record::{self, FetchRecord};
+use super::fetch::read_record;
 use super::file::FlowSpec;
 use super::rows;
 use super::search_path::ScriptsOnPath;
@@ -17,6 +17,7 @@ use super::step::{Get, InputSource, Step, StepInput, StepSource, may_overlap};
 use super::table::{Column, Condition, Join, Role, Table, Wanted};
 use super::{times, unseen};
 use crate::error::{Error, Result};
+use crate::fetch::Record;
 use crate::file_rows::FILE_INPUT;
 use crate::local::home::with_home;
 
@@ -62,7 +63,7 @@ impl Graph {
     pub(super) fn of(mut flow: FlowSpec) -> Result<Graph> {
         let specs = std::mem::take(&mut flow.steps);
         let mut graph = Graph { flow, steps: Vec::new(), notes: Notes::default() };
-        let fetched = fetch_record::read(&graph.flow.folder, &graph.flow.name);
+        let fetched = read_record(&graph.flow.folder, &graph.flow.name);
         let on_path = ScriptsOnPath::of(&graph.flow.folder);
         for spec in specs {
             let mut step = graph.with_rows(spec)?;
@@ -411,7 +412,7 @@ impl Graph {
     fn add_included(
         &mut self,
         step: &mut Step,
-        fetched: &FetchRecord,
+        fetched: &Record,
         on_path: &ScriptsOnPath,
     ) -> Result<()> {
         let is_inside = |path: &str| {
@@ -439,7 +440,7 @@ impl Graph {
             let is_script =
                 SCRIPT_ENDINGS.contains(&ending) || word.contains('/') && is_executable(&local);
             // A result of an earlier run is no script of the project.
-            let is_output = fetched.contains_key(path.as_bytes())
+            let is_output = fetched.has(path.as_bytes())
                 || step.spec.all_outputs().any(|output| Path::new(&path).starts_with(output));
             if is_script && is_inside(&path) && !is_output && local.is_file() {
                 paths.insert(path);

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use node::text::first_few;
 
-use super::fetch_record::FetchRecord;
 use super::spec::tidy;
 use super::step::{Step, may_overlap};
+use crate::fetch::Record;
 
 /// A larger file is not read as a script.
 const SCRIPT_BYTES: u64 = 1 << 20;
@@ -33,14 +33,14 @@ pub(super) fn unsent_files(
     step: &Step,
     folder: &Path,
     included: &BTreeSet<String>,
-    fetched: &FetchRecord,
+    fetched: &Record,
 ) -> Option<String> {
     let text = step.spec.words.join(" ");
     let is_own = |path: &str| {
         let is_written =
             [">", "> ", "-o "].iter().any(|sign| text.contains(&format!("{sign}{path}")));
         is_written
-            || fetched.contains_key(path.as_bytes())
+            || fetched.has(path.as_bytes())
             || step.spec.all_outputs().any(|output| may_overlap(output, path))
             || included.iter().any(|other| Path::new(path).starts_with(other))
     };

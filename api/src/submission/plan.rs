@@ -12,9 +12,9 @@ use client::{
 };
 use node::text::{is_url, tidy_path};
 use proto::description::{
-    self, Array, CONDA_INPUT, DEFAULT_CPU_MILLI, DEFAULT_UMASK, FOR_GET_VARIABLE, IMAGE_INPUT,
-    IN_START_FOLDER, JobDescription, Options, Retry, STDIN_INPUT, THREADS_VARIABLE, UMASK_VARIABLE,
-    WORKDIR_INPUT, input_placeholder,
+    self, ALL_VISIBLE, Array, CONDA_INPUT, DEFAULT_CPU_MILLI, DEFAULT_UMASK, FOR_GET_VARIABLE,
+    IMAGE_INPUT, IN_START_FOLDER, JobDescription, Options, Retry, STDIN_INPUT, THREADS_VARIABLE,
+    UMASK_VARIABLE, WORKDIR_INPUT, input_placeholder,
 };
 use proto::ids::{FileId, JobId};
 
@@ -26,6 +26,7 @@ use super::resolve::{ResolvedCommand, Resolver};
 use super::rows::{check_same_tasks, input_placeholders};
 use crate::command::{Command, Identity, Input, Program, Start, Tasks};
 use crate::error::{Error, Result};
+use crate::fetch::Layout;
 use crate::front_end::FrontEnd;
 
 /// Each has the place that it will have among the inputs. A job under a given UUID must keep their order.
@@ -165,7 +166,7 @@ impl ResolvedCommand {
         notes.append(draft.notes_with_kinds());
         self.prepare_for_reuse(&mut draft, &mut notes)?;
         if !command.layouts.is_empty() {
-            crate::layout::check(&command.layouts, &draft.tasks()?)?;
+            crate::fetch::check_layouts(&command.layouts, &draft.tasks()?)?;
         }
         for followed in &self.followed {
             check_same_tasks(&draft.tasks()?, &followed.tasks, &followed.name)?;
@@ -368,8 +369,16 @@ impl ResolvedCommand {
                 Err(value) => options.byte_variables.push((name, value.into_vec())),
             }
         }
-        let patterns = super::kept_for_get::patterns(&self.command, &job.outputs);
-        if !patterns.is_empty() {
+        let mut patterns =
+            Vec::from_iter(self.command.layouts.iter().filter_map(Layout::candidate_pattern));
+        // A job under a given UUID may be submitted again, with or without `--get`, and must then be equal.
+        let is_fixed = matches!(self.command.identity, Identity::Given(_))
+            || matches!(self.command.program, Program::Noop(_));
+        if !patterns.is_empty() && !is_fixed {
+            // By this, reuse knows that the job has the files for any other `--get`.
+            if options.keeps_all_files(&job.outputs) {
+                patterns.push(ALL_VISIBLE.to_owned());
+            }
             job.environment.push((FOR_GET_VARIABLE.to_owned(), patterns.join("\n")));
         }
         let mask = self.command.umask.unwrap_or_else(client::owner::umask);

@@ -31,7 +31,7 @@ pub(crate) fn wait_for(cluster: &Cluster, jobs: &[Job]) -> Result<(), Failure> {
 }
 
 /// Works like [`wait_for`]. The inner failure is that of the first job that has not succeeded. After it,
-/// only jobs that follow others task by task are awaited, as long as they can go on.
+/// the others are awaited as long as they can go on.
 pub(super) fn wait_for_outcome(
     cluster: &Cluster,
     jobs: &[Job],
@@ -41,11 +41,6 @@ pub(super) fn wait_for_outcome(
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     let mut outcome = Ok(());
     for (job, whole) in jobs.iter().zip(wholes) {
-        if outcome.is_err()
-            && client.describe_fully(whole.id()).or_fail()?.0.options().after_each.is_empty()
-        {
-            continue;
-        }
         match wait_with_progress(cluster, job, &whole, &stop)? {
             Ok(()) => {}
             Err(stuck) if stuck.kind() == ErrorKind::Unsuccessful => {

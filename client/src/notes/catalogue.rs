@@ -168,8 +168,6 @@ catalogue! {
         Incomplete = "incomplete",
         /// Local files are from an earlier fetch, and belong to no done task now.
         StaleFiles = "stale_files",
-        /// A fetch has chosen files of different names by their ending, or files from different folders.
-        ChosenByEnding = "chosen_by_ending",
         /// Tasks have failed or were cancelled.
         FailedTasks = "failed_tasks",
         /// Which attempt an output is from.
@@ -184,7 +182,7 @@ catalogue! {
         Debugging = "debugging",
     }
     Files "Notices of workers" {
-        /// A task has left files in its folder, and has kept none.
+        /// A task of a job with secrets has left files in its folder, and has kept none.
         DroppedFiles = "dropped_files",
         /// A pattern of `--output` matches nothing.
         UnmatchedOutput = "unmatched_output",

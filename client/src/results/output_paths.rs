@@ -52,8 +52,12 @@ pub fn at(outputs: Vec<Output>, path: &[u8]) -> Option<OutputAt> {
         b"stderr" => OutputKind::Stderr,
         _ => return None,
     };
+    Some(OutputAt::One(empty_stream(kind)))
+}
+
+pub(crate) fn empty_stream(kind: OutputKind) -> Output {
     let content = OutputContent::Packed(Vec::new());
-    Some(OutputAt::One(Output { kind, name: Vec::new(), mode: 0, is_cut: false, content }))
+    Output { kind, name: Vec::new(), mode: 0, is_cut: false, content }
 }
 
 /// Returns the outputs of the last attempt of each task in a section for which `counts` returns

@@ -5,6 +5,7 @@
 
 mod cut;
 mod get;
+mod left_files;
 mod lineage;
 mod reader;
 mod result_tree;
@@ -19,6 +20,7 @@ use proto::segment::{Output, OutputContent, TaskOutputs};
 use proto::status::TaskState;
 
 pub use self::cut::CutStreams;
+pub use self::left_files::TaskFiles;
 pub use self::reader::ResultReader;
 pub use self::result_tree::ResultTree;
 pub use self::selection::Selection;
@@ -127,9 +129,20 @@ pub struct Outputs<'a> {
 impl Outputs<'_> {
     /// Returns the next task that has outputs, or `None` if no more are available now.
     pub fn next_task(&mut self) -> Result<Option<TaskOutputs>, ClientError> {
+        let Some(mut task) = self.next_stored()? else { return Ok(None) };
+        self.client.expand(&mut task.outputs)?;
+        Ok(Some(task))
+    }
+
+    /// Works like [`Outputs::next_task`], but keeps the left files apart.
+    pub fn next_files(&mut self) -> Result<Option<(u64, TaskFiles)>, ClientError> {
+        let Some(task) = self.next_stored()? else { return Ok(None) };
+        Ok(Some((task.task_index, self.client.task_files(task.outputs)?)))
+    }
+
+    fn next_stored(&mut self) -> Result<Option<TaskOutputs>, ClientError> {
         loop {
-            if let Some(mut task) = self.ready.pop_front() {
-                self.client.expand(&mut task.outputs)?;
+            if let Some(task) = self.ready.pop_front() {
                 return Ok(Some(task));
             }
             match self.sections.next_section()? {

@@ -28,14 +28,17 @@ pub const LOCAL_RUN_LABEL: &str = "remuda.local/";
 /// [`UMASK_VARIABLE`](super::UMASK_VARIABLE) it is no setting, and does not count for reuse.
 pub const FOR_GET_VARIABLE: &str = "_REMUDA_FOR_GET";
 
-/// The folder of outputs with the files that are kept only for those patterns. They lie apart, because a
-/// task that keeps its own outputs may have rejected them. It is empty if the worker has searched in vain.
-pub const FOR_GET_FOLDER: &[u8] = b".for-get";
+/// The pattern for the files that a job without `--output` keeps: all but the hidden entries at the top.
+pub const ALL_VISIBLE: &str = "?*";
 
-/// Returns an output's path in [`FOR_GET_FOLDER`], which is empty for the folder itself.
+/// The folder of stored outputs with the files that a task has left in its working folder. They lie apart,
+/// because they may be scratch files.
+pub const LEFT_FOLDER: &[u8] = b".for-get";
+
+/// Returns an output's path in [`LEFT_FOLDER`], which is empty for the folder itself.
 #[must_use]
-pub fn name_for_get(output: &[u8]) -> Option<&[u8]> {
-    let rest = output.strip_prefix(FOR_GET_FOLDER)?;
+pub fn left_name(output: &[u8]) -> Option<&[u8]> {
+    let rest = output.strip_prefix(LEFT_FOLDER)?;
     rest.strip_prefix(b"/").or(rest.is_empty().then_some(rest))
 }
 
@@ -285,6 +288,13 @@ impl Options {
     /// Returns the jobs that the job waits for or reads.
     pub fn needed_jobs(&self) -> impl Iterator<Item = JobId> {
         self.after.iter().map(|it| it.job).chain(self.results.iter().map(|it| it.job))
+    }
+
+    /// Returns true if a job with these patterns of `--output` keeps all that its tasks leave. Beside secrets,
+    /// scratch files may hold those.
+    #[must_use]
+    pub fn keeps_all_files(&self, outputs: &[String]) -> bool {
+        outputs.is_empty() && self.secret_names().next().is_none()
     }
 
     /// Returns the names of all secrets that the tasks get.

@@ -1,4 +1,4 @@
-//! Finds the results that a job passes over because it knows tasks and pieces only by their numbers.
+//! Finds the results that a job passes over because it knows pieces only by their numbers.
 
 use client::{Client, ResultReader};
 use node::text::first_few;
@@ -7,13 +7,6 @@ use template::pattern::Pattern;
 use template::placeholders::fill_pattern;
 
 use crate::logic::job::JobSpec;
-
-/// Returns a notice if the job reads a list of parts that lacks done tasks.
-pub(super) fn of_parts(spec: &JobSpec, input: &ResultsInput, lacking_count: u64) -> Option<String> {
-    (spec.options.reads_parts && lacking_count > 0).then(|| {
-        format!("$REMUDA_PARTS/{} lacks {lacking_count} done tasks without output, so its lines do not match the rows; a flow gathers by name", input.name)
-    })
-}
 
 /// Returns a notice if a path such as `0/piece{n}` fits more files than the job has tasks.
 pub(super) fn of_pieces(

@@ -85,8 +85,6 @@ impl JobOutputsInput {
                     Some(tasks) => tasks.map_err(failed)?,
                 };
                 if input.path.is_empty() {
-                    results.omission =
-                        omissions::of_parts(spec, input, done.saturating_sub(tasks.len() as u64));
                     write_parts(tasks, &parts.join(&input.name)).map_err(trouble)?;
                 }
             } else {

@@ -346,6 +346,10 @@ impl CommandRuntime {
         }
         let ending = self.ending_of(ended, around, task, &mut folder, cancel);
         listed.is_at(RunningStage::Outputs);
+        // What has filled the disk is no result.
+        if ending.cause == Cause::DiskFull {
+            stage.sources.leftovers = None;
+        }
         if let Some(step) = stage.sources.step.as_mut().filter(|_| ending.state == TaskState::Done)
         {
             step.take_notices().iter().for_each(|notice| folder.explain(notice));
@@ -358,7 +362,7 @@ impl CommandRuntime {
         }
         let has_outputs = !matches!(trace, FolderChange::Nothing)
             || !folder.remarks.is_empty()
-            || stage.sources.has_any_pattern()
+            || !stage.sources.patterns.is_empty()
             || task.spec.options.start == Start::Workdir;
         // A task that goes back to the queue has no outcome that could name them.
         let has_outputs =

@@ -1,22 +1,23 @@
-//! Finds the files that a done task has made or changed in its working folder, which is about to be deleted.
+//! Finds the files that a task has made or changed in its working folder, which is about to be deleted.
 //!
-//! Those that `--get` may ask for are kept. If the task keeps no file at all, the others get a notice.
+//! A job without `--output` keeps them all, and any job those that `--get` may ask for. One with secrets gets a notice instead.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, Metadata};
 use std::io;
 use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use client::{Code, write_notice};
 use node::clock::time_of_day;
 use node::descriptors::path_of;
 use parking_lot::Mutex;
-use proto::description::{FOR_GET_VARIABLE, PlaceholderValues};
+use proto::description::{ALL_VISIBLE, FOR_GET_VARIABLE, PlaceholderValues};
 use proto::ids::JobId;
 use proto::limits::TREE_DEPTH;
 use rustix::fs::OFlags;
@@ -39,13 +40,23 @@ pub(super) struct Leftovers {
     searched: PathBuf,
     /// The input of which the working folder is a copy.
     original: Option<PathBuf>,
-    started_at: SystemTime,
+    /// Set if it is a whole copy, and not a layer with the changes: the time at which that was complete.
+    copied_at: Option<SystemTime>,
     may_be_resumed: bool,
-    patterns: String,
+    keeps_all: bool,
+    /// Those of `--get`.
+    patterns: Vec<Pattern>,
     /// The beginnings of the hidden names that the task may make of its values, as `.5` or `.sample1`.
     own_names: Vec<Vec<u8>>,
-    /// `None` if the job has another use for such files, or names those that it wants.
+    /// `None` if the job keeps or has another use for such files, or names those that it wants.
     warned: Option<WarnedJobs>,
+}
+
+#[derive(Debug)]
+pub(super) struct Leftover {
+    pub(super) path: PathBuf,
+    /// True for a link that nobody has asked for. Its target is mostly an input, which may be large.
+    pub(super) stays_link: bool,
 }
 
 impl Leftovers {
@@ -55,15 +66,19 @@ impl Leftovers {
         values: &PlaceholderValues,
         searched: PathBuf,
         original: Option<PathBuf>,
+        is_layer: bool,
         warned: WarnedJobs,
     ) -> Leftovers {
         let description = &spec.description;
         let patterns = description.environment.iter().find(|(name, _)| name == FOR_GET_VARIABLE);
-        let is_meant = description.keep_scratch
+        let keeps_all = spec.options.keeps_all_files(&description.outputs);
+        let is_meant = keeps_all
+            || description.keep_scratch
             || spec.options.checkpoint.is_some()
             || !description.outputs.is_empty();
-        let started_at = UNIX_EPOCH + time_of_day().to_std();
-        if original.is_some() && patterns.is_some() {
+        let is_copy = original.is_some() && !is_layer;
+        let copied_at = is_copy.then(|| UNIX_EPOCH + time_of_day().to_std());
+        if is_copy && (keeps_all || patterns.is_some()) {
             // A write in the same tick would pass for the worker's own copying.
             std::thread::sleep(2 * FILE_CLOCK_TICK.to_std());
         }
@@ -75,23 +90,25 @@ impl Leftovers {
             job: spec.job,
             searched,
             original,
-            started_at,
+            copied_at,
+            keeps_all,
             may_be_resumed: spec.options.checkpoint.is_some(),
-            patterns: patterns.map(|(_, text)| text.clone()).unwrap_or_default(),
+            patterns: patterns
+                .iter()
+                .flat_map(|(_, text)| text.lines())
+                .filter(|text| *text != ALL_VISIBLE)
+                .map(Pattern::new)
+                .collect(),
             warned: (!is_meant).then_some(warned),
         }
     }
 
-    pub(super) fn has_patterns(&self) -> bool {
-        !self.patterns.is_empty()
-    }
-
-    /// Returns the files for those patterns of `--get` that no output matches, if there are such patterns.
-    pub(super) fn wanted(&self, outputs: &[&[u8]]) -> io::Result<Option<Vec<PathBuf>>> {
-        let mut patterns = Vec::from_iter(self.patterns.lines().map(Pattern::new));
-        patterns.retain(|pattern| !outputs.iter().any(|name| pattern.selects(name)));
-        if patterns.is_empty() {
-            return Ok(None);
+    /// Returns the entries to keep, beside these outputs.
+    pub(super) fn wanted(&self, outputs: &BTreeSet<&[u8]>) -> io::Result<Vec<Leftover>> {
+        let is_met = |pattern: &&Pattern| outputs.iter().any(|name| pattern.selects(name));
+        let patterns = Vec::from_iter(self.patterns.iter().filter(|pattern| !is_met(pattern)));
+        if patterns.is_empty() && !self.keeps_all {
+            return Ok(Vec::new());
         }
         let takes_all = patterns.iter().any(|pattern| pattern.text() == "*");
         let is_selected = |path: &Path| {
@@ -103,12 +120,16 @@ impl Leftovers {
         };
         let mut wanted = Vec::new();
         self.search(&is_selected, |path, found| {
-            if is_selected(&path) && self.is_of_task(&path, found) {
-                wanted.push(path);
+            let is_named = is_selected(&path);
+            if (is_named || self.keeps_all)
+                && !outputs.contains(path.as_os_str().as_bytes())
+                && self.is_of_task(&path, found)
+            {
+                wanted.push(Leftover { stays_link: found.is_symlink() && !is_named, path });
             }
             ControlFlow::Continue(())
         })?;
-        Ok(Some(wanted))
+        Ok(wanted)
     }
 
     /// Returns the notice for a task that keeps no file, if one is due.
@@ -116,7 +137,7 @@ impl Leftovers {
         let warned = self.warned.as_ref().filter(|warned| !warned.0.lock().contains(&self.job))?;
         // A link holds no work, and mostly leads to an input.
         let example = self.search(&|_| false, |path, found| {
-            if found.is_symlink() || !self.is_of_task(&path, found) {
+            if !found.is_file() || !self.is_of_task(&path, found) {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(path)
@@ -127,12 +148,12 @@ impl Leftovers {
         jobs.push_front(self.job);
         jobs.truncate(REMEMBERED_JOBS);
         let text = format!(
-            "files in a task's folder are deleted unless --output names them; this task left {example:?}"
+            "a job with secrets keeps only the files that --output names; this task left {example:?}"
         );
         Some(write_notice(Code::DroppedFiles, &text))
     }
 
-    /// Visits the files and links, until the visitor returns one. Hidden ones must be selected.
+    /// Visits the files, links and empty folders, until the visitor returns one. Hidden ones at the top must be selected.
     fn search(
         &self,
         is_selected: &dyn Fn(&Path) -> bool,
@@ -143,12 +164,22 @@ impl Leftovers {
         while let Some(folder) = folders.pop() {
             let open = open_inside(root.as_fd(), folder.as_os_str().as_bytes(), OFlags::DIRECTORY);
             let Some(open) = unless_closed(open)? else { continue };
-            for entry in fs::read_dir(path_of(&open))? {
+            let mut entries = fs::read_dir(path_of(&open))?.peekable();
+            let is_top = folder.as_os_str().is_empty();
+            if !is_top
+                && entries.peek().is_none()
+                && let ControlFlow::Break(path) =
+                    visit(folder.clone(), &fs::metadata(path_of(&open))?)
+            {
+                return Ok(Some(path));
+            }
+            for entry in entries {
                 let entry = entry?;
                 let name = entry.file_name();
                 let path = folder.join(&name);
                 // Programs keep their caches under such names.
-                let is_cache = name.as_bytes().starts_with(b".")
+                let is_cache = is_top
+                    && name.as_bytes().starts_with(b".")
                     && !self.is_own(name.as_bytes())
                     && !is_selected(&path)
                     || name == "__pycache__";
@@ -156,9 +187,10 @@ impl Leftovers {
                     continue;
                 }
                 let Some(found) = unless_closed(entry.metadata())? else { continue };
+                // The listing refuses a folder that lies too deep.
                 if found.is_dir() && path.iter().count() < TREE_DEPTH {
                     folders.push(path);
-                } else if (found.is_file() || found.is_symlink())
+                } else if (found.is_file() || found.is_symlink() || found.is_dir())
                     && let ControlFlow::Break(path) = visit(path, &found)
                 {
                     return Ok(Some(path));
@@ -183,14 +215,25 @@ impl Leftovers {
     fn is_of_task(&self, path: &Path, found: &Metadata) -> bool {
         let Some(original) = &self.original else { return true };
         let old = original.join(path);
-        if !old.symlink_metadata().is_ok_and(|old| old.len() == found.len()) {
+        let Ok(before) = old.symlink_metadata() else { return true };
+        if found.is_dir() {
+            return !before.is_dir();
+        } else if found.is_symlink() {
+            return fs::read_link(old).ok() != fs::read_link(self.searched.join(path)).ok();
+        }
+        let (is_written, may_be_replaced) = match self.copied_at {
+            Some(copied_at) => {
+                let changed_at =
+                    UNIX_EPOCH + Duration::new(found.ctime() as u64, found.ctime_nsec() as u32);
+                (found.modified().is_ok_and(|time| time > copied_at), changed_at > copied_at)
+            }
+            None => (found.modified().ok() != before.modified().ok(), true),
+        };
+        if is_written || before.len() != found.len() {
             return true;
         }
-        if found.modified().is_ok_and(|time| time > self.started_at) {
-            return true;
-        }
-        // A checkpoint brings back the edits of an earlier attempt, with their old times.
-        if !self.may_be_resumed || !found.is_file() {
+        // `mv` and `cp -p` bring other content with an old time, and so does a checkpoint.
+        if !may_be_replaced && !self.may_be_resumed {
             return false;
         }
         match (client::local_id(&old), client::local_id(&self.searched.join(path))) {

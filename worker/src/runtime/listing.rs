@@ -73,13 +73,6 @@ pub(super) struct Sources {
     pub(super) step: Option<StepTask>,
 }
 
-impl Sources {
-    /// Returns true if the job has a pattern of `--output` or `--get`. Even the lack of a match is then recorded.
-    pub(super) fn has_any_pattern(&self) -> bool {
-        !self.patterns.is_empty() || self.leftovers.as_ref().is_some_and(Leftovers::has_patterns)
-    }
-}
-
 /// The files of a task that nobody changes after its end, so that they can be stored later, and cached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Private {

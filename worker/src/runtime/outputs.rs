@@ -311,7 +311,7 @@ impl<'a> Gathering<'a> {
         'a: 'b,
     {
         let mut listing = Listing::after_end(folder, sources, self.cancel)?;
-        let of_dropped = if is_done { listing.add_leftovers(folder, sources)? } else { None };
+        let of_dropped = listing.add_leftovers(folder, sources, is_done)?;
         let listed = std::mem::take(&mut listing.listed);
         let scratch = folder.scratch();
         let names: usize = listed.iter().map(packed_bytes).sum();

@@ -158,17 +158,23 @@ impl Stage {
         let original = view
             .filter(|_| spec.options.start == Start::Workdir)
             .map(|view| view.inputs.join(WORKDIR_INPUT));
-        let searched =
-            match (&self.sources.start, self.layer.as_ref().and_then(WritableInputs::changes)) {
-                (None, _) => folder.scratch(),
-                (Some(start), None) => start.clone(),
-                (Some(_), Some(changes)) if spec.description.writable_inputs => {
-                    changes.join(WORKDIR_INPUT)
-                }
-                (Some(_), Some(changes)) => changes.to_owned(),
-            };
-        self.sources.leftovers =
-            Some(Leftovers::new(spec, values, searched, original, warned.clone()));
+        let changes = self.layer.as_ref().and_then(WritableInputs::changes);
+        let searched = match (&self.sources.start, changes) {
+            (None, _) => folder.scratch(),
+            (Some(start), None) => start.clone(),
+            (Some(_), Some(changes)) if spec.description.writable_inputs => {
+                changes.join(WORKDIR_INPUT)
+            }
+            (Some(_), Some(changes)) => changes.to_owned(),
+        };
+        self.sources.leftovers = Some(Leftovers::new(
+            spec,
+            values,
+            searched,
+            original,
+            changes.is_some(),
+            warned.clone(),
+        ));
     }
 
     /// Provides the inputs, and returns `$REMUDA_INPUTS`.

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use node::logic::range_set::RangeSet;
 use proto::description::NamedFile;
 use proto::name::Pointer;
 use proto::segment::{Output, OutputContent};
@@ -19,7 +20,7 @@ use crate::files::modes::Modes;
 use crate::files::tree::TreeProgress;
 use crate::files::tree::get::{FinalAttributes, TreeDownload, fill_new_folder};
 use crate::logic::whole::Lineage;
-use crate::results::output_paths::OutputAt;
+use crate::results::output_paths::{OutputAt, empty_stream};
 
 impl Client {
     /// Fetches `TASK[/PATH]`, or all tasks if the path is empty, into the new folder `to`. The
@@ -139,9 +140,17 @@ impl Client {
     ) -> Result<(), ClientError> {
         let done = self.tasks_in(lineage, &|run| run.state == TaskState::Done)?;
         let mut outputs = self.outputs_in(lineage, &done);
-        while let Some(task) = outputs.next_task()? {
-            cut.add(task.task_index, &task.outputs);
-            visit(task.task_index, task.outputs)?;
+        let mut silent = RangeSet::from_iter(done.iter().cloned());
+        while let Some((task, files)) = outputs.next_files()? {
+            if !files.declared.is_empty() {
+                silent.remove(task..task + 1);
+                cut.add(task, &files.declared);
+                visit(task, files.declared)?;
+            }
+        }
+        // Without a folder for each, a list of the tasks would shift against their rows.
+        for task in silent.iter().flatten() {
+            visit(task, vec![empty_stream(OutputKind::Stdout)])?;
         }
         Ok(())
     }

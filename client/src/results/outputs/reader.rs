@@ -12,7 +12,7 @@ use super::cut::CutStreams;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
-use crate::results::output_paths::{OutputAt, all_outputs, at};
+use crate::results::output_paths::{OutputAt, all_outputs};
 use crate::results::sections::begin_segment;
 use crate::results::segment_map::{SegmentCache, SegmentMap};
 
@@ -90,9 +90,9 @@ impl ResultReader {
         cut: &mut CutStreams,
     ) -> Result<OutputAt, ClientError> {
         let (task, inside) = split(path)?;
-        let mut outputs = self.outputs(client, task)?;
-        client.expand(&mut outputs)?;
-        let found = at(outputs, inside)
+        let found = client
+            .task_files(self.outputs(client, task)?)?
+            .into_input(inside)
             .ok_or_else(|| ClientError::NoOutput { task, path: lossy(inside) })?;
         match &found {
             OutputAt::One(output) => cut.add(task, std::slice::from_ref(output)),

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use proto::description::left_name;
 use proto::ids::FileId;
 use proto::name::Pointer;
 use proto::segment::{Output, OutputContent, TREE_OUTPUT};
 use proto::status::OutputKind;
 use proto::tree::{Entry, Folder, ModificationTime, Node};
 
+use super::left_files::TaskFiles;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::files::modes::Modes;
@@ -119,13 +121,23 @@ impl Client {
         writer.finish(&folder)
     }
 
-    /// Replaces [`TREE_OUTPUT`] with the outputs that it contains.
+    /// Turns a task's stored outputs into those that people see.
     pub fn expand(&self, outputs: &mut Vec<Output>) -> Result<(), ClientError> {
-        let Some(at) = outputs.iter().position(|it| it.name == TREE_OUTPUT) else { return Ok(()) };
-        if let OutputContent::File { file, .. } = outputs.remove(at).content {
-            self.add_tree(file, b"", 1, outputs)?;
+        let is_plain = |it: &Output| it.name != TREE_OUTPUT && left_name(&it.name).is_none();
+        if !outputs.iter().all(is_plain) {
+            *outputs = self.task_files(outputs.clone())?.into_all();
         }
         Ok(())
+    }
+
+    /// Reads a task's stored outputs, also those in [`TREE_OUTPUT`].
+    pub fn task_files(&self, mut stored: Vec<Output>) -> Result<TaskFiles, ClientError> {
+        if let Some(position) = stored.iter().position(|it| it.name == TREE_OUTPUT)
+            && let OutputContent::File { file, .. } = stored.remove(position).content
+        {
+            self.add_tree(file, b"", 1, &mut stored)?;
+        }
+        Ok(TaskFiles::of(stored))
     }
 
     fn add_tree(

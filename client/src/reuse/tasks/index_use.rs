@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::description::{Input, InputSource, JobDescription, Options, Program, Runtime};
-use proto::ids::FileId;
+use proto::ids::{FileId, JobId};
 use proto::tree::{Folder, Node};
 
 use super::trees::{Trees, is_executable};
@@ -91,6 +91,14 @@ impl Version<'_> {
 }
 
 impl Client {
+    /// Returns true if the command of a job, or a script that all its tasks have, has this word.
+    pub fn has_word(&self, job: JobId, word: &str) -> Result<bool, ClientError> {
+        let (full, script) = self.describe_fully(job)?;
+        let options = full.options();
+        let job = self.whole_description(full.description)?;
+        Ok(mentions(&job, &options, &script, &[word], &mut Trees::new(self))? == Some(true))
+    }
+
     /// Warns if the tasks of a retry read a number that differs from their first one.
     pub(crate) fn note_of_new_numbers(&self, retry: &RetryDraft) -> Option<String> {
         let tasks = &retry.description.retry.as_ref()?.tasks;

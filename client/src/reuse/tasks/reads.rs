@@ -8,7 +8,7 @@ use super::trees::{Trees, is_executable};
 use super::version::Version;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::results::output_paths::{OutputAt, at as output_at, output_path};
+use crate::results::output_paths::{OutputAt, output_path};
 use crate::results::outputs::{content_id, output_length};
 use crate::reuse::fingerprint::{Fingerprint, fingerprint_of};
 use crate::reuse::plan::TaskPlan;
@@ -81,14 +81,14 @@ impl Version<'_> {
         readers.sort_unstable();
         let read_tasks = Vec::from_iter(readers.iter().map(|(task, _)| *task));
         let mut fingerprints = vec![None; tasks.len()];
-        client.read_old_results(other, &read_tasks, &mut |mut result| {
-            client.expand(&mut result.outputs)?;
+        client.read_old_results(other, &read_tasks, &mut |result| {
+            let files = client.task_files(result.outputs)?;
             let first = read_tasks.partition_point(|task| *task < result.task);
             for &(_, position) in
                 readers[first..].iter().take_while(|(task, _)| *task == result.task)
             {
                 let path = self.address(input, tasks[position]).unwrap_or_default().path;
-                fingerprints[position] = match output_at(result.outputs.clone(), &path) {
+                fingerprints[position] = match files.clone().into_input(&path) {
                     Some(OutputAt::One(output)) => Some(fingerprint_of_outputs(&[output])?),
                     // The inverted bits tell a folder with one file from that file.
                     Some(OutputAt::Folder(outputs)) => Some(!fingerprint_of_outputs(&outputs)?),
@@ -115,9 +115,9 @@ fn fingerprint_of_job(client: &Client, job: &TaskPlan) -> Result<Option<Fingerpr
         return Ok(None);
     }
     let mut fingerprints = vec![[0; 16]; tasks.len()];
-    client.read_old_results(job, &tasks, &mut |mut result| {
-        client.expand(&mut result.outputs)?;
-        fingerprints[result.task as usize] = fingerprint_of_outputs(&result.outputs)?.to_le_bytes();
+    client.read_old_results(job, &tasks, &mut |result| {
+        let declared = client.task_files(result.outputs)?.declared;
+        fingerprints[result.task as usize] = fingerprint_of_outputs(&declared)?.to_le_bytes();
         Ok(())
     })?;
     Ok(Some(fingerprint_of(&[fingerprints.as_flattened()])))

@@ -1,4 +1,4 @@
-//! Lists the outputs that a task has because it has changed them: in a mirror, or for `--get`.
+//! Lists the outputs that a task has because it has changed them: in a mirror, or in its working folder.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -9,7 +9,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use memchr::memmem;
-use proto::description::FOR_GET_FOLDER;
+use proto::description::LEFT_FOLDER;
+use proto::limits::LINK_TARGET_BYTES;
 use proto::mirror::{MirrorReport, REPORT_OUTPUT};
 use proto::tree::ModificationTime;
 use rustix::fs::{FileType, Mode, OFlags, Stat, fstat};
@@ -18,6 +19,7 @@ use rustix::process::{getegid, geteuid};
 use super::{Kind, Listed, Listing, STREAMS, Sources, Visit, below};
 use crate::runtime::folder::TaskFolder;
 use crate::runtime::inside::open_inside;
+use crate::runtime::leftovers::Leftover;
 use crate::runtime::mirror::Mirror;
 use crate::runtime::per_task_inputs::runs_as_root;
 
@@ -138,31 +140,40 @@ impl Listing<'_> {
         }
     }
 
-    /// Adds the files of a done task that `--get` may ask for, or else returns a notice of those that are deleted.
+    /// Adds the files that the task has left, or else returns a notice of those that are deleted.
     pub(in crate::runtime) fn add_leftovers(
         &mut self,
         folder: &TaskFolder,
         sources: &Sources,
+        is_done: bool,
     ) -> io::Result<Option<String>> {
         let Some(leftovers) = &sources.leftovers else { return Ok(None) };
         let start = sources.start.clone().unwrap_or_else(|| folder.scratch());
-        let wanted =
-            leftovers.wanted(&Vec::from_iter(self.listed.iter().map(|output| &*output.name)))?;
-        for path in wanted.iter().flatten() {
-            let name = below(FOR_GET_FOLDER, path.as_os_str().as_bytes());
-            self.add_path(&start, path, name.clone())
-                .or_else(|error| self.record_unreadable(&name, error))?;
+        let wanted = leftovers.wanted(&self.listed.iter().map(|output| &*output.name).collect())?;
+        for Leftover { path, stays_link } in &wanted {
+            let name = below(LEFT_FOLDER, path.as_os_str().as_bytes());
+            let added = if *stays_link {
+                self.add_link(&start.join(path), name.clone())
+            } else {
+                self.add_path(&start, path, name.clone())
+            };
+            added.or_else(|error| self.record_unreadable(&name, error))?;
         }
-        let keeps_nothing = self.listed.is_empty() && !self.has_loss;
-        let notice = keeps_nothing.then(|| leftovers.notice()).flatten();
-        let Some(wanted) = wanted else { return Ok(notice) };
-        if wanted.is_empty() {
-            // By this, reuse tells the task from one whose older worker has dropped its files.
-            let name = FOR_GET_FOLDER.to_vec();
-            self.listed.push(Listed { name, mode: 0o755, kind: Kind::Folder, stamp_at_end: None });
+        if !wanted.is_empty() {
+            self.separate_names();
         }
-        self.separate_names();
-        Ok(notice)
+        let keeps_nothing = is_done && self.listed.is_empty() && !self.has_loss;
+        Ok(if keeps_nothing { leftovers.notice() } else { None })
+    }
+
+    /// Adds a link as it is, unless it leads to a path of this worker.
+    fn add_link(&mut self, link: &Path, name: Vec<u8>) -> io::Result<()> {
+        let target = fs::read_link(link)?;
+        if target.is_relative() && target.as_os_str().len() <= LINK_TARGET_BYTES {
+            let kind = Kind::Link(target.into_os_string().into_encoded_bytes());
+            self.listed.push(Listed { name, mode: 0o777, kind, stamp_at_end: None });
+        }
+        Ok(())
     }
 
     /// Adds a file, or a folder with all that it holds.

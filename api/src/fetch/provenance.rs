@@ -3,6 +3,7 @@
 //! All folders and people share the names of jobs, so a name alone does not say that two jobs are
 //! runs of the same work. A project is the folder from which a job was submitted.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use client::logic::jobs::JobSelector;
@@ -10,6 +11,7 @@ use client::{Client, Lineage};
 use proto::ids::JobId;
 use serde::{Deserialize, Serialize};
 
+use super::record::Record;
 use crate::error::Result;
 use crate::local::submissions::{self, Submission, current_folder};
 
@@ -27,8 +29,6 @@ pub(super) struct Provenance {
 /// The reason why a file is replaced only on request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Conflict {
-    /// No fetch has written it, or it was changed since.
-    NotFetched,
     OtherProject,
     NewerRun,
     /// A retry counts `{task}` from 0, and the file is that of another task of its job.
@@ -58,8 +58,22 @@ impl Provenance {
         self.submission.as_ref().map(|submission| submission.unix_us)
     }
 
-    /// Returns the reason why this job must leave the files of `earlier`, which lie at `pattern`.
-    pub(super) fn conflict_with(
+    /// Returns the jobs of a record whose files this job must leave. Those lie at `pattern`.
+    pub(super) fn conflicts(
+        &self,
+        record: &Record,
+        pattern: &Path,
+        client: &Client,
+    ) -> Result<BTreeMap<u128, Conflict>> {
+        let mut conflicts = BTreeMap::new();
+        for earlier in record.sources.jobs.values() {
+            let conflict = self.conflict_with(earlier, pattern, client)?;
+            conflicts.extend(conflict.map(|conflict| (earlier.job, conflict)));
+        }
+        Ok(conflicts)
+    }
+
+    fn conflict_with(
         &self,
         earlier: &Provenance,
         pattern: &Path,
@@ -82,7 +96,7 @@ impl Provenance {
     }
 
     /// Returns true if this job's project fetches into its own folder, whose files it always updates.
-    pub(super) fn is_at_home(&self, path: &Path) -> bool {
+    fn is_at_home(&self, path: &Path) -> bool {
         self.project().is_some_and(|project| {
             project == current_folder() && project.join(path).starts_with(project)
         })
@@ -112,7 +126,6 @@ impl Provenance {
     pub(super) fn describe(&self, conflict: Conflict) -> String {
         let job = JobId(self.job);
         match conflict {
-            Conflict::NotFetched => "files exist with other content".to_owned(),
             Conflict::NewerRun => format!("files are from a newer run than job {job}"),
             Conflict::OtherTask => {
                 "files are those of other tasks, because a retry counts {task} from 0".to_owned()

@@ -1,34 +1,24 @@
-//! Fetches the outputs of a job's tasks to paths that are made of their rows.
-//!
-//! This file reads and fills the patterns. `fetch.rs` plans and writes the files, and `record.rs`
-//! remembers them for the next time. `provenance.rs` decides which of them a job may replace.
+//! Reads `[OUTPUT=]PATH`, and says for each task which of its outputs belong at which local paths.
 
-mod fetch;
-mod folders;
-mod nesting;
-mod provenance;
-mod record;
-
-use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use client::{JobTasks, OutputAt, output_at, output_path};
+use client::{JobTasks, OutputAt, TaskFiles, output_path};
 use node::text::{first_few, is_url};
-use proto::description::RESULT_OUTPUT;
-use proto::description::{PATH_BYTES, PlaceholderValues, name_for_get, substitute};
+use proto::description::{PATH_BYTES, PlaceholderValues, RESULT_OUTPUT, substitute};
 use proto::segment::Output;
 use proto::status::OutputKind;
 
-use self::nesting::Nesting;
-pub(crate) use self::record::{Stamp, stamp_of};
+use super::writer::Claims;
 use crate::error::{Error, Result};
 use crate::file_rows::has_file_columns;
 
 /// The placeholder for the folder of a file of `--each-file`.
 const DIR: &str = "{dir}";
+
+const CHOOSE_ONE: &str = "choose one with OUTPUT=PATH, or take all with a path that ends with /";
 
 /// The local path for an output of each task, such as `results/{sample}.bam`. See
 /// [`Job::lay_out`](crate::Job::lay_out).
@@ -42,33 +32,33 @@ pub struct Layout {
 }
 
 /// The placeholders that the tasks of a job have.
-struct Places<'a> {
-    tasks: &'a JobTasks,
+pub(super) struct Placeholders<'a> {
+    pub(super) tasks: &'a JobTasks,
     columns: Option<Vec<(u32, String)>>,
     has_dir: bool,
     current_folder: PathBuf,
 }
 
-struct TaskValues<'a> {
-    task: u64,
+pub(super) struct TaskValues {
+    pub(super) number: u64,
     values: PlaceholderValues,
-    /// Its line, or all its cells with NUL bytes between them.
-    row: &'a [u8],
 }
 
 /// How a path without `OUTPUT=` chooses among the files of a task. One rule holds for a whole job:
 /// otherwise a task that lacks its file would have another one put in its place.
 #[derive(Clone, Debug, Default)]
-struct Choice {
-    naming: Naming,
-    /// Set if the whole name of some task's file, with its folders, ends that task's path.
-    nesting: Option<Nesting>,
+pub(super) struct Choice {
+    declared: Fit,
+    /// These files count only if no task has a declared one that fits.
+    left: Fit,
+    first: Option<Chosen>,
 }
 
-#[derive(Clone, Debug, Default)]
-enum Naming {
-    /// No task has a file with the name of its path, so the ending decides.
+/// The best way in which the files of any task fit their path.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+enum Fit {
     #[default]
+    Nothing,
     Ending,
     /// Only this name fits. All tasks may use it, because a sample may be called `out` by chance.
     OneName(OsString),
@@ -76,47 +66,63 @@ enum Naming {
     NameOfPath,
 }
 
+/// The file that a task has for its path.
+#[derive(Clone, Debug)]
+struct Chosen {
+    name: PathBuf,
+    /// True if the path ends with that whole name, as `out/a/x.bam` does with `a/x.bam`.
+    ends_path: bool,
+}
+
 impl Choice {
-    /// Takes account of the outputs of one task, whose path is `path`.
-    fn observe(&mut self, outputs: &[Output], path: &Path, row: &[u8]) {
-        let name = path.file_name().unwrap_or_default();
-        if !candidates(outputs).any(|file| has_name(file, name)) {
-            return;
+    /// Takes account of the files of one task.
+    pub(super) fn observe(
+        &mut self,
+        layout: &Layout,
+        task: &TaskValues,
+        files: &TaskFiles,
+    ) -> Result<()> {
+        if layout.is_bare() {
+            let path = layout.path(task)?;
+            self.declared.observe(layout, &files.declared, &path);
+            self.left.observe(layout, &files.left, &path);
         }
-        match &self.naming {
-            Naming::Ending => self.naming = Naming::OneName(name.to_owned()),
-            Naming::OneName(known) if known != name => self.naming = Naming::NameOfPath,
-            Naming::OneName(_) | Naming::NameOfPath => {}
+        Ok(())
+    }
+
+    pub(super) fn takes_left_files(&self) -> bool {
+        self.declared == Fit::Nothing && self.left != Fit::Nothing
+    }
+
+    /// Fails if a task's file lies in another folder than that of the first, as `tmp/b.bam` does beside `final/a.bam`.
+    fn compare(&mut self, chosen: Chosen) -> Result<()> {
+        let first = self.first.get_or_insert_with(|| chosen.clone());
+        let is_as_deep = first.name.iter().count() == chosen.name.iter().count();
+        if first.name.parent() == chosen.name.parent()
+            || first.ends_path && chosen.ends_path && is_as_deep
+        {
+            return Ok(());
         }
-        let nestings = candidates(outputs).filter_map(|file| Nesting::of(name_of(file), path, row));
-        self.nesting = nestings.chain(self.nesting.take()).max();
+        let names = format!("{}, {}", first.name.display(), chosen.name.display());
+        Err(Error::invalid(format!("the tasks have their files in different folders: {names}"))
+            .with_hint(CHOOSE_ONE))
     }
 }
 
-/// The outputs in which a layout looks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Scope {
-    /// Those that the job has asked to keep.
-    Declared,
-    /// Those that are kept only for `--get`. They count only if no task has a declared one that fits.
-    ForGet,
-}
-
-impl Scope {
-    fn select(self, outputs: &[Output]) -> Cow<'_, [Output]> {
-        let is_declared = |output: &Output| name_for_get(&output.name).is_none();
-        let renamed = |output: &Output| {
-            Some(Output {
-                name: name_for_get(&output.name).filter(|name| !name.is_empty())?.to_vec(),
-                ..output.clone()
-            })
-        };
-        match self {
-            Scope::Declared if outputs.iter().all(is_declared) => Cow::Borrowed(outputs),
-            Scope::Declared => {
-                outputs.iter().filter(|output| is_declared(output)).cloned().collect()
+impl Fit {
+    fn observe(&mut self, layout: &Layout, outputs: &[Output], path: &Path) {
+        let name = path.file_name().unwrap_or_default();
+        let has_any = |fits: &dyn Fn(&Output) -> bool| candidates(outputs).any(fits);
+        if !layout.takes_all() && has_any(&|file| has_name(file, name)) {
+            match self {
+                Fit::Nothing | Fit::Ending => *self = Fit::OneName(name.to_owned()),
+                Fit::OneName(known) if known != name => *self = Fit::NameOfPath,
+                Fit::OneName(_) | Fit::NameOfPath => {}
             }
-            Scope::ForGet => outputs.iter().filter_map(renamed).collect(),
+        } else if *self == Fit::Nothing
+            && has_any(&|file| layout.takes_all() || layout.has_ending_of(file))
+        {
+            *self = Fit::Ending;
         }
     }
 }
@@ -193,21 +199,30 @@ impl Layout {
         self.rest.is_empty() || self.rest.ends_with(b"/")
     }
 
-    /// Returns true if each task's path gets one file, which no `OUTPUT=` names.
-    fn needs_choice(&self) -> bool {
-        self.output.is_none() && !self.takes_all() && self.rest.contains(&b'{')
+    /// Returns true if no `OUTPUT=` names what it takes.
+    pub(super) fn is_bare(&self) -> bool {
+        self.output.is_none()
     }
 
-    fn has_task_number(&self) -> bool {
+    pub(super) fn output(&self) -> Option<&[u8]> {
+        self.output.as_deref()
+    }
+
+    pub(super) fn has_placeholder(&self) -> bool {
+        self.rest.contains(&b'{')
+    }
+
+    pub(super) fn has_task_number(&self) -> bool {
         String::from_utf8_lossy(&self.rest).contains("{task}")
     }
 
-    fn pattern(&self) -> PathBuf {
+    pub(super) fn pattern(&self) -> PathBuf {
         self.folder.join(OsStr::from_bytes(&self.rest))
     }
 
     /// Returns the path for a task.
-    fn path(&self, task: u64, values: &PlaceholderValues) -> Result<PathBuf> {
+    pub(super) fn path(&self, of_task: &TaskValues) -> Result<PathBuf> {
+        let TaskValues { number: task, values } = of_task;
         let filled = values.fill(&self.rest, PATH_BYTES);
         let wrong = |why: &str| {
             let path = self.folder.join(OsStr::from_bytes(filled.as_ref().unwrap_or(&self.rest)));
@@ -231,64 +246,68 @@ impl Layout {
         Ok(path.components().filter(|it| *it != Component::CurDir).collect())
     }
 
-    /// Returns the text after the last placeholder, if that may choose a file.
-    fn ending(&self) -> Option<&[u8]> {
-        let ending = &self.rest[self.rest.iter().rposition(|byte| *byte == b'}')? + 1..];
-        (self.output.is_none() && !ending.is_empty() && !ending.contains(&b'/')).then_some(ending)
+    /// Returns true if a file ends with the text after the last placeholder.
+    fn has_ending_of(&self, file: &Output) -> bool {
+        let Some(last) = self.rest.iter().rposition(|byte| *byte == b'}') else { return false };
+        let ending = &self.rest[last + 1..];
+        !ending.is_empty() && !ending.contains(&b'/') && file.name.ends_with(ending)
     }
 
     /// Returns the file of a task that belongs at `path`, if the task has it.
     fn choose_file(
         &self,
-        &TaskValues { task, row, .. }: &TaskValues<'_>,
+        task: u64,
         outputs: &[Output],
         path: &Path,
-        choice: &Choice,
+        choice: &mut Choice,
     ) -> Result<Option<Output>> {
-        let fits = |file: &&Output| match (&choice.naming, self.ending()) {
-            (Naming::NameOfPath, _) | (_, None) => {
-                has_name(file, path.file_name().unwrap_or_default())
+        let fit = if choice.takes_left_files() { &choice.left } else { &choice.declared };
+        let fits = |file: &&Output| match fit {
+            Fit::Nothing => false,
+            Fit::Ending => self.has_ending_of(file),
+            Fit::OneName(name) => has_name(file, name),
+            Fit::NameOfPath => has_name(file, path.file_name().unwrap_or_default()),
+        };
+        match Vec::from_iter(candidates(outputs).filter(fits))[..] {
+            [] => Ok(None),
+            [file] => {
+                let name = name_of(file).to_owned();
+                choice.compare(Chosen { ends_path: path.ends_with(&name), name })?;
+                Ok(Some(file.clone()))
             }
-            (Naming::OneName(name), _) => has_name(file, name),
-            (Naming::Ending, Some(ending)) => file.name.ends_with(ending),
-        };
-        let lies_right = |file: &&Output| {
-            choice.nesting.as_ref().is_none_or(|nesting| nesting.admits(name_of(file), path, row))
-        };
-        let mut files = Vec::from_iter(candidates(outputs).filter(fits));
-        if files.len() <= 1 {
-            return Ok(files.pop().filter(lies_right).cloned());
+            ref files => {
+                let names =
+                    first_few(files.iter().map(|it| name_of(it).display().to_string()).collect());
+                Err(Error::invalid(format!("task {task} has several files for {path:?}: {names}"))
+                    .with_hint(CHOOSE_ONE))
+            }
         }
-        let names = first_few(files.iter().map(|it| name_of(it).display().to_string()).collect());
-        Err(Error::invalid(format!("task {task} has several files for {path:?}: {names}"))
-            .with_hint("choose one with OUTPUT=PATH, or take all with a path that ends with /"))
     }
 
     /// Returns the paths for the outputs of a task. The list is empty if it lacks the wanted ones.
-    fn place(
+    pub(super) fn place(
         &self,
-        of_task: &TaskValues<'_>,
-        outputs: &[Output],
-        choice: &Choice,
+        task: &TaskValues,
+        files: &TaskFiles,
+        choice: &mut Choice,
         is_of_calls: bool,
     ) -> Result<Vec<(PathBuf, Output)>> {
-        let TaskValues { task, values, .. } = of_task;
-        let path = self.path(*task, values)?;
+        let path = self.path(task)?;
+        let outputs = if choice.takes_left_files() { &files.left } else { &files.declared };
         let is_stream = |it: &Output| matches!(it.kind, OutputKind::Stdout | OutputKind::Stderr);
-        let files = || Vec::from_iter(outputs.iter().filter(|it| !is_stream(it)).cloned());
         let found = match &self.output {
             Some(name) => {
-                values.fill(name, PATH_BYTES).and_then(|it| output_at(outputs.to_vec(), &it))
+                task.values.fill(name, PATH_BYTES).and_then(|name| files.clone().into_input(&name))
             }
             None if self.takes_all() => {
-                let mut files = files();
+                let mut files = Vec::from_iter(outputs.iter().filter(|it| !is_stream(it)).cloned());
                 // In a folder that all tasks share, these would clash.
                 files.retain(|file| {
                     self.rest.contains(&b'{') || !is_of_calls || !is_kept_for_call(&file.name)
                 });
                 Some(OutputAt::Folder(files))
             }
-            None => self.choose_file(of_task, outputs, &path, choice)?.map(OutputAt::One),
+            None => self.choose_file(task.number, outputs, &path, choice)?.map(OutputAt::One),
         };
         Ok(match found {
             None => Vec::new(),
@@ -308,13 +327,13 @@ impl Layout {
     }
 }
 
-fn name_of(output: &Output) -> &Path {
+pub(super) fn name_of(output: &Output) -> &Path {
     Path::new(OsStr::from_bytes(output_path(output)))
 }
 
-impl<'a> Places<'a> {
+impl<'a> Placeholders<'a> {
     /// Fails if a layout has a placeholder that the tasks lack.
-    fn of(tasks: &'a JobTasks, layouts: &[Layout]) -> Result<Places<'a>> {
+    pub(super) fn of(tasks: &'a JobTasks, layouts: &[Layout]) -> Result<Placeholders<'a>> {
         let texts = layouts.iter().flat_map(|it| it.output.iter().chain([&it.rest]));
         let texts = Vec::from_iter(texts.map(Vec::as_slice));
         let header = tasks.header().unwrap_or_default();
@@ -325,13 +344,13 @@ impl<'a> Places<'a> {
         let of_columns =
             Vec::from_iter(texts.iter().filter_map(|text| substitute(text, &sources, usize::MAX)));
         let columns = tasks.columns_in(&Vec::from_iter(of_columns.iter().map(Vec::as_slice)))?;
-        let places = Places {
+        let places = Placeholders {
             tasks,
             columns,
             has_dir,
             current_folder: std::env::current_dir().unwrap_or_default(),
         };
-        let values = places.values(0, tasks.origins.first().map_or(0, |run| run.start));
+        let values = places.values(0, tasks.origins.first().map_or(0, |run| run.start)).values;
         let known = Vec::from_iter(values.places().into_iter().map(|it| (it.0, &b""[..])));
         for text in texts {
             let rest = substitute(text, &known, usize::MAX).unwrap_or_default();
@@ -350,7 +369,7 @@ impl<'a> Places<'a> {
         Ok(places)
     }
 
-    fn values(&self, task: u64, origin: u64) -> PlaceholderValues {
+    pub(super) fn values(&self, task: u64, origin: u64) -> TaskValues {
         let mut values = self.tasks.values(origin, self.columns.as_deref());
         values.add("{task}".to_owned(), task.to_string().into_bytes());
         if self.has_dir {
@@ -360,48 +379,33 @@ impl<'a> Places<'a> {
                 folder.strip_prefix(&self.current_folder).unwrap_or(folder).as_os_str().as_bytes();
             values.add(DIR.to_owned(), if folder.is_empty() { b"." } else { folder }.to_vec());
         }
-        values
+        TaskValues { number: task, values }
     }
 }
 
-/// The paths that tasks have claimed, each with its task.
-#[derive(Default)]
-struct Claims(BTreeMap<PathBuf, u64>);
-
-impl Claims {
-    /// Fails if the path is taken, or is a folder of another, or has one as its folder.
-    fn add(&mut self, path: &Path, task: u64) -> Result<()> {
-        let later = self.0.range(path.to_owned()..).next().filter(|it| it.0.starts_with(path));
-        let earlier =
-            || self.0.range(..path.to_owned()).next_back().filter(|it| path.starts_with(it.0));
-        let Some((taken, other)) = later.or_else(earlier) else {
-            self.0.insert(path.to_owned(), task);
-            return Ok(());
-        };
-        let first = task.min(*other);
-        let second = task.max(*other);
-        let path = path.min(taken);
-        let both = if first == second {
-            format!("two outputs of task {task}")
-        } else {
-            format!("tasks {first} and {second}")
-        };
-        Err(Error::invalid(format!("{both} would both write {path:?}"))
-            .with_hint("add a column that tells them apart, or {task}"))
-    }
+/// Fails if another output has the path, or one above or below it.
+pub(super) fn claim(claims: &mut Claims<u64>, path: &Path, task: u64) -> Result<()> {
+    let Err((taken, other)) = claims.add(path, task) else { return Ok(()) };
+    let both = if task == *other {
+        format!("two outputs of task {task}")
+    } else {
+        format!("tasks {} and {}", task.min(*other), task.max(*other))
+    };
+    Err(Error::invalid(format!("{both} would both write {:?}", path.min(taken)))
+        .with_hint("add a column that tells them apart, or {task}"))
 }
 
 /// Finds the mistakes that show before a job has run.
 pub(crate) fn check(layouts: &[Layout], tasks: &JobTasks) -> Result<()> {
-    let places = Places::of(tasks, layouts)?;
+    let places = Placeholders::of(tasks, layouts)?;
     let mut claims = Claims::default();
     // An array may have more tasks than memory has room for, and its first two show a clash.
     let count = if tasks.list.is_some() { u64::MAX } else { 2 };
     for (task, origin) in (0..count).zip(tasks.origins.iter().cloned().flatten()) {
         for layout in layouts {
-            let path = layout.path(task, &places.values(task, origin))?;
+            let path = layout.path(&places.values(task, origin))?;
             if !layout.takes_all() {
-                claims.add(&path, task)?;
+                claim(&mut claims, &path, task)?;
             }
         }
     }
@@ -465,13 +469,12 @@ mod tests {
                 }
             };
             let layout = Layout::parse(pattern)?;
-            let outputs = Vec::from_iter(names.split(' ').map(file));
-            let places = Places::of(&tasks, std::slice::from_ref(&layout))?;
-            let values = places.values(0, 0);
+            let files =
+                TaskFiles { declared: names.split(' ').map(file).collect(), left: Vec::new() };
+            let task = Placeholders::of(&tasks, std::slice::from_ref(&layout))?.values(0, 0);
             let mut choice = Choice::default();
-            choice.observe(&outputs, &layout.path(0, &values)?, b"s1");
-            let of_task = TaskValues { task: 0, values, row: b"s1" };
-            let placed = layout.place(&of_task, &outputs, &choice, false)?;
+            choice.observe(&layout, &task, &files)?;
+            let placed = layout.place(&task, &files, &mut choice, false)?;
             let shown =
                 placed.iter().map(|it| format!("{}>{}", name_of(&it.1).display(), it.0.display()));
             Ok::<_, Error>(Vec::from_iter(shown).join(" "))
@@ -494,5 +497,24 @@ mod tests {
             assert_eq!(placed(pattern, names).unwrap(), wanted, "{pattern}");
         }
         assert!(placed("{sample}.bam", "a.bam b.bam").is_err());
+    }
+
+    #[test]
+    fn tasks_have_their_files_in_one_folder_or_in_those_of_their_paths() {
+        for (first, second, is_allowed) in [
+            (("final/a.bam", "out/a.bam"), ("final/b.bam", "out/b.bam"), true),
+            (("final/a.bam", "out/a.bam"), ("tmp/b.bam", "out/b.bam"), false),
+            (("final/a.bam", "out/final/a.bam"), ("b.bam", "out/final/b.bam"), false),
+            (("a/x.bam", "out/a/x.bam"), ("b/x.bam", "out/b/x.bam"), true),
+            (("a/x.bam", "out/a.bam"), ("b/x.bam", "out/b.bam"), false),
+        ] {
+            let chosen = |(name, path): (&str, &str)| Chosen {
+                name: name.into(),
+                ends_path: Path::new(path).ends_with(name),
+            };
+            let mut choice = Choice::default();
+            choice.compare(chosen(first)).unwrap();
+            assert_eq!(choice.compare(chosen(second)).is_ok(), is_allowed, "{second:?}");
+        }
     }
 }
