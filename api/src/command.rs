@@ -5,6 +5,6 @@ mod builder;
 mod input;
 
 pub use self::builder::Command;
-pub(crate) use self::builder::{Directives, Identity, Program, Start, Tasks};
+pub(crate) use self::builder::{Directives, Identity, Program, Role, Start, Tasks};
 pub use self::input::Input;
 pub(crate) use self::input::{Braces, check_task};

@@ -1,13 +1,15 @@
 //! The one error type, and its conversions from the errors of the client.
 
 use std::fmt;
+use std::path::Path;
 
+use client::ClientError;
 use client::find::{FindError, VARIABLE};
 use client::logic::registers::RegisterError;
 use client::logic::session::CallFailure;
 use client::logic::transfer::TransferError;
-use client::{ClientError, DraftError};
 use node::log::chain;
+use proto::description::Invalid;
 use proto::name::NameError;
 use proto::status::ErrorCode;
 
@@ -137,6 +139,24 @@ impl Error {
     /// Creates the error of an `action` that failed on this machine.
     pub(crate) fn cannot(action: impl fmt::Display, cause: &dyn std::error::Error) -> Error {
         Error::new(ErrorKind::Other, format!("cannot {action}: {}", chain(cause)))
+    }
+
+    /// Creates the error for a local file that a job names. `role` is what it is to the job.
+    pub(crate) fn unreadable(role: &str, path: &Path, cause: &std::io::Error) -> Error {
+        let text = format!("the {role} {} cannot be read: {cause}", path.display());
+        let error =
+            Error { detail: Some(Detail::System(cause.raw_os_error())), ..Error::invalid(text) };
+        if node::text::is_url(path.as_os_str().as_encoded_bytes()) {
+            return error
+                .with_hint("this takes a local path; import a URL with: remuda put URL NAME");
+        }
+        error
+    }
+
+    /// Adds a hint to an error about a local file that cannot be read, unless it has one.
+    pub(crate) fn with_hint_if_unreadable(self, hint: &str) -> Error {
+        let is_open = self.hint.is_none() && matches!(self.detail, Some(Detail::System(_)));
+        if is_open { self.with_hint(hint) } else { self }
     }
 
     pub(crate) fn with_hint(self, hint: impl Into<String>) -> Error {
@@ -272,44 +292,15 @@ impl From<FindError> for Error {
 }
 
 #[doc(hidden)]
-impl From<DraftError> for Error {
-    fn from(error: DraftError) -> Error {
-        let mut invalid = Error::invalid(chain(&error));
-        if let DraftError::Unreadable { source, .. } = &error {
-            invalid.detail = Some(Detail::System(source.raw_os_error()));
-        }
-        match &error {
-            DraftError::Unreadable { path, .. }
-                if node::text::is_url(path.as_os_str().as_encoded_bytes()) =>
-            {
-                invalid.with_hint("this takes a local path; import a URL with: remuda put URL NAME")
-            }
-            DraftError::Unreadable { what: "program", .. } => invalid
-                .with_hint("for a program on the workers, give an absolute path or a bare name"),
-            DraftError::Unreadable { what: "input", .. } => invalid.with_hint(
-                "for data on the cluster, write name:N or file:UUID; list it with: remuda ls",
-            ),
-            DraftError::OtherKind {
-                what: "file of lines", found: "not an ordinary file", ..
-            } => invalid
-                .with_hint("pipe the lines into it: COMMAND | remuda submit --each-line - ..."),
-            DraftError::NotExecutable(path) => invalid
-                .with_hint(format!("chmod +x {}", node::text::quoted(&path.to_string_lossy()))),
-            DraftError::NotAProgram(_) => {
-                invalid.with_hint("begin a script with its interpreter, such as #!/bin/sh")
-            }
-            DraftError::NoInterpreter => {
-                invalid.with_hint("begin it with a line such as #!/bin/sh")
-            }
-            DraftError::TooManyLines => invalid.with_hint("split it into several jobs"),
-            DraftError::NoLineForInput { .. } => {
-                invalid.with_hint("add --each-line FILE, or use {index}")
-            }
-            DraftError::Invalid(wrong) => match wrong.hint() {
-                Some(hint) => invalid.with_hint(hint),
-                None => invalid,
-            },
-            _ => invalid,
-        }
+impl From<Invalid> for Error {
+    fn from(invalid: Invalid) -> Error {
+        Error { hint: invalid.hint().map(String::from), ..Error::invalid(invalid.to_string()) }
+    }
+}
+
+#[doc(hidden)]
+impl From<template::command::Mistake> for Error {
+    fn from(mistake: template::command::Mistake) -> Error {
+        Error::invalid(mistake.text).with_hint(mistake.hint)
     }
 }

@@ -67,7 +67,7 @@ pub mod blocking;
 mod command;
 mod error;
 mod fetch;
-mod file_rows;
+
 #[doc(hidden)]
 pub mod flags;
 #[doc(hidden)]
@@ -80,6 +80,8 @@ pub mod options;
 #[doc(hidden)]
 pub mod remote;
 mod requests;
+#[doc(hidden)]
+pub mod rows;
 mod submission;
 pub mod view;
 
@@ -106,4 +108,4 @@ pub use crate::requests::transaction::Transaction;
 pub use crate::requests::transfer::{Stored, Transferred, Upload};
 pub use crate::submission::CheckedCommand;
 #[doc(hidden)]
-pub use crate::{error::Detail, front_end::FrontEnd, submission::Flow, submission::files_like};
+pub use crate::{error::Detail, front_end::FrontEnd, submission::Flow};

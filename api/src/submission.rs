@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | `read` | reads the script's flags, and makes the rows | `ReadCommand` |
 //! | `resolve` | finds the jobs that it names | `ResolvedCommand` |
-//! | `plan` | checks all, and builds the client's draft | `CheckedCommand` |
+//! | `plan` | reads the rows, and checks all | `CheckedCommand` |
 //! | `store` | imports and uploads its files | `StoredCommand` |
 //! | `send` | has the masters accept it, or reuses a job | `Job` |
 //!
@@ -12,24 +12,30 @@
 
 mod dependencies;
 mod dry_run;
-mod file_patterns;
 mod flow;
 mod inputs;
+mod job_plan;
 mod notes;
+mod old_outputs;
+mod placeholders;
 mod plan;
+mod program;
 mod read;
+mod repair;
 mod resolve;
 mod row_files;
 mod rows;
 mod send;
 mod shell_notes;
 mod store;
+mod upload;
 
 pub(crate) use self::dependencies::Needed;
-pub use self::file_patterns::files_like;
-pub(crate) use self::file_patterns::matches as matching_files;
 pub use self::flow::Flow;
-pub(crate) use self::inputs::{Cell, PendingSource};
+pub(crate) use self::inputs::{Cell, JobInput, Origin};
+pub(crate) use self::job_plan::{PlannedLines, ProgramFrom, Work};
+pub(crate) use self::placeholders::used_columns;
 pub use self::plan::CheckedCommand;
+pub(crate) use self::repair::Repair;
 pub(crate) use self::row_files::{check_local, existing, stored, stored_cell};
-pub(crate) use self::rows::name_inputs;
+pub(crate) use self::upload::Sizes;

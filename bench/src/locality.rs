@@ -4,8 +4,8 @@
 //! All nodes really run on this machine, so it counts the bytes that storage nodes send through
 //! sockets. Direct reads from their files do not count.
 
-use client::{Client, Draft, DraftInput, DraftProgram, InputFrom, Tasks, Times, Work};
-use proto::description::Array;
+use client::{Client, Times};
+use proto::description::{Input, JobDescription, Program, Runtime};
 use proto::status::JobState;
 use terminal::connect::OrFail;
 use terminal::failure::{Context, Failure};
@@ -56,17 +56,14 @@ fn read_all(cluster: &BenchCluster) -> Result<u64, Failure> {
     }
     let tree = client.put_tree(&source, Times::Without, &mut |_| ()).or_fail()?.pointer;
     std::fs::remove_dir_all(&source).context(|| format!("remove {}", source.display()))?;
-    let program = DraftProgram::Script(SCRIPT.to_vec());
-    let mut draft = Draft::new(Work::Command { program, arguments: Vec::new() });
-    draft.tasks = Tasks::Array { array: Array::default(), count: INPUTS };
-    draft.inputs = vec![DraftInput {
-        name: "part".to_owned(),
-        from: InputFrom::File { file: tree.file, path: Vec::new() },
-        entry: "{index}".to_owned(),
-    }];
-    let draft = draft.check().context(|| "make a job".into())?;
+    let mut description =
+        JobDescription::new(Runtime::Command { program: Program::Inline, arguments: Vec::new() });
+    let source = client::of_pointer(tree);
+    description.inputs =
+        vec![Input { name: "part".to_owned(), source, entry: "{index}".to_owned() }];
     let job = client::new_job_id().context(|| "draw a job".into())?;
-    let submission = client.upload(draft, job, &mut |_| ()).or_fail()?;
+    let submission = client.submission(job, INPUTS, description, SCRIPT.to_vec()).or_fail()?;
+    let submission = submission.with_files_of(client.sweep_round().or_fail()?);
     let before = sent_bytes(client)?;
     client.submit(submission).or_fail()?;
     let ended = client.wait(client::logic::jobs::JobSelector::Id(job)).or_fail()?;

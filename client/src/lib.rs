@@ -1,5 +1,4 @@
-//! The client inside every Remuda program. New Rust programs should use the crate `remuda`, which
-//! stands in front of this one.
+//! The connection to a cluster, inside every Remuda program. It is internal: programs use the crate `remuda`.
 //!
 //! [`logic`] contains pure state machines that find the masters, retry requests and transfer
 //! blocks. The worker, the mount and the simulator drive them in their own event loops. [`Client`]
@@ -8,8 +7,7 @@
 //!
 //! - Files: [`Client::put_tree`] and [`Client::get_tree`] store and fetch folders, [`FileWriter`]
 //!   stores a file in pieces, and [`Client::set_name`] points a name at a file or tree.
-//! - Submitting: [`Draft`] is a job with local program and inputs, and [`Extras`] adds tables,
-//!   limits and dependencies. [`Client::upload`] turns a draft into a submission.
+//! - Submitting: [`Client::put_input`] stores an input, and [`Client::submission`] builds the request.
 //! - Controlling: [`Client::change`] holds, releases and forgets jobs. [`Client::retry`] builds a
 //!   submission from the failed tasks of a job. [`Client::whole`] returns a job with its retries, a
 //!   [`Lineage`], which the methods named `…_in` read. A method that takes a UUID reads one job alone.
@@ -31,16 +29,6 @@
 //! let client = client::Client::connect(found.addresses)?;
 //! let file = client.put_bytes(b"some input".as_slice())?;
 //! assert_eq!(client.get_bytes(file)?, b"some input");
-//!
-//! let program = client::DraftProgram::Installed(b"hostname".to_vec());
-//! let work = client::Work::Command { program, arguments: Vec::new() };
-//! let draft = client::Draft::new(work).check()?;
-//! let job = client::new_job_id()?;
-//! client.submit(client.upload(draft, job, &mut |_| {})?)?;
-//! client.wait(client::logic::jobs::JobSelector::Id(job))?;
-//! for output in client.task_outputs(job, proto::ids::TaskIndex(0))? {
-//!     println!("{}", String::from_utf8_lossy(&client.read_output(&output)?));
-//! }
 //! # Ok(())
 //! # }
 //! ```
@@ -55,7 +43,6 @@ pub mod logic;
 mod notes;
 mod results;
 mod reuse;
-mod upload;
 
 pub use crate::admin::data_check::{BlockWatcher, Depth};
 pub use crate::admin::machine_checks::Checked;
@@ -77,11 +64,12 @@ pub use crate::connection::reply::Reply;
 pub use crate::coordination::lock::Lock;
 pub use crate::error::ClientError;
 pub use crate::files::block_source::BlockSource;
+pub use crate::files::extent::Extent;
 pub use crate::files::file_watch::FileWatch;
 pub use crate::files::known_files::ReadFiles;
 pub use crate::files::local::{FileProgress, Stored, too_few_nodes};
 pub use crate::files::modes::requested_mode;
-pub use crate::files::named_files::program_in_place;
+pub use crate::files::named_files;
 pub use crate::files::names::Named;
 pub use crate::files::partial::Partial;
 pub use crate::files::partial::{abandon_downloads, remove_leftovers};
@@ -95,10 +83,13 @@ pub use crate::files::tree::{
 pub use crate::files::writer::FileWriter;
 pub use crate::jobs::awaited::Awaited;
 pub use crate::jobs::explain::TaskExplanation;
+pub use crate::jobs::line_index::LineIndex;
 pub use crate::jobs::live::{
     Activities, Attempt, FollowEvent, JobLogs, TaskEnded, TaskFollow, WorkerPlace, Workers,
 };
-pub use crate::jobs::retry::{Retried, RetryDraft};
+pub use crate::jobs::retry::{EARLIER_FILES, Retried, RetryDraft};
+pub use crate::jobs::submission::{InputFrom, new_job_id, of_pointer};
+pub use crate::jobs::task_list::{JobTasks, TaskList};
 pub use crate::jobs::watch::{Interest, JobRetention, JobUpdate, Watch};
 pub use crate::jobs::whole::attempts::StoredAttempt;
 pub use crate::jobs::whole::old_workers::Doubt;
@@ -122,8 +113,4 @@ pub use crate::reuse::{EarlierCalls, EarlierJobs, ReuseBy, ReusedCalls};
 pub use crate::reuse::{
     EarlierState, EarlierTask, EarlierTasks, NewTask, PreparedStep, StepDecision, StepJob,
     StepTask, StepTerms,
-};
-pub use crate::upload::{
-    CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extent, Extras, InputFrom, JobTasks,
-    LinesFrom, Repair, Survey, TaskList, Tasks, Work, check_program, check_script, new_job_id,
 };

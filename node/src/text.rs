@@ -1,7 +1,11 @@
 //! Reads user-supplied text files as Windows, spreadsheets and editors save them.
 //!
-//! A byte order mark and the style of line ending are ignored. Text that is not UTF-8 is rejected,
-//! with a command that converts it.
+//! A byte order mark says the encoding, and the style of line ending is ignored. Other text that is not UTF-8 is
+//! rejected, with a command that converts it.
+
+use std::io::Read;
+
+use encoding_rs_io::DecodeReaderBytesBuilder;
 
 /// The byte order mark of UTF-8.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -57,6 +61,19 @@ pub fn quoted(word: &str) -> String {
     }
 }
 
+/// Reads a text in the encoding that its byte order mark names, and drops the mark. Other bytes pass as they are.
+pub fn decoding(reader: impl Read) -> impl Read {
+    DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(reader)
+}
+
+/// Works like [`decoding`].
+#[must_use]
+pub fn to_utf8(bytes: &[u8]) -> Vec<u8> {
+    let mut text = Vec::with_capacity(bytes.len());
+    decoding(bytes).read_to_end(&mut text).expect("memory can be read");
+    text
+}
+
 /// Recognises wide encodings and binary formats by the first bytes of a file.
 pub fn check_start(bytes: &[u8]) -> Result<(), NotText> {
     const STARTS: [(&[u8], NotText); 10] = [
@@ -106,6 +123,7 @@ pub fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// Decodes a configuration text as UTF-8 and ends each line with LF.
 pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    let bytes = &to_utf8(bytes);
     check_start(bytes)?;
     let line = |(at, line)| {
         Ok(str::from_utf8(line).map_err(|_| NotText::NotUtf8(at + 1))?.to_owned() + "\n")
@@ -118,7 +136,6 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
 /// # Errors
 /// Any OS error, or an error that names the encoding and how to convert it.
 pub fn read(path: &std::path::Path) -> std::io::Result<String> {
-    use std::io::Read;
     const LONGEST: u64 = 16 << 20;
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(LONGEST + 1).read_to_end(&mut bytes)?;

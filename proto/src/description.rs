@@ -11,7 +11,6 @@ mod files;
 mod labels;
 mod noop;
 mod options;
-mod placeholders;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -40,7 +39,6 @@ pub use self::options::{
     THREADS_VARIABLE, TRANSFER_ENTRY, TRANSFER_TIMEOUT_VARIABLE, VARIABLES_FILE, WORKDIR_INPUT,
     left_name,
 };
-pub use self::placeholders::{PATH_BYTES, PlaceholderValues, input_placeholder, substitute};
 pub use self::settings::FullDescription;
 pub use self::time_limit::{time_limit_of, with_time_limit};
 pub use self::validation::{Invalid, is_resource_name};
@@ -55,6 +53,15 @@ pub const DESCRIPTION_VERSION: u8 = 5;
 /// The first byte of an encoded description with [`Settings`]. The fields of version 5 follow, then
 /// the settings.
 pub const SETTINGS_VERSION: u8 = 6;
+
+/// The longest path that Linux accepts.
+pub const PATH_BYTES: usize = 4095;
+
+/// Returns the placeholder for the path of an input.
+#[must_use]
+pub fn input_placeholder(name: &str) -> String {
+    format!("{{input:{name}}}")
+}
 
 /// The default of `--retries`: a non-zero exit code is the task's final result.
 pub const DEFAULT_RETRIES: u32 = 0;
@@ -162,6 +169,16 @@ impl Retry {
         let at = self.tasks.iter().position(|run| run.contains(&origin.0))?;
         let before: u64 = self.tasks[..at].iter().map(|run| run.end - run.start).sum();
         Some(TaskIndex(before + origin.0 - self.tasks[at].start))
+    }
+}
+
+impl Runtime {
+    /// Returns a command's program and arguments. A program that the job carries has no name.
+    #[must_use]
+    pub fn words(&self) -> Vec<Vec<u8>> {
+        let Runtime::Command { program, arguments } = self else { return Vec::new() };
+        let name = if let Program::Path(path) = program { path.clone() } else { Vec::new() };
+        [name].into_iter().chain(arguments.iter().cloned()).collect()
     }
 }
 

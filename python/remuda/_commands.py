@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import csv
 import dataclasses
-import io
 import operator
 import os
 import uuid
@@ -112,7 +110,7 @@ class Request:
     array: str | None = None
     lines: list[str] | None = None
     each_line: str | None = None
-    table: str | bytes | None = None
+    table: str | tuple[list[str], list[list[str]]] | None = None
     each_file: Sequence[str] = ()
     params: Sequence[tuple[str, list[str]]] = ()
     inputs: Sequence[tuple[str, str, bool]] = ()
@@ -254,7 +252,7 @@ def _lines(lines: Iterable[StrPath]) -> list[str]:
     return texts
 
 
-def _table(value: Any) -> str | bytes:
+def _table(value: Any) -> str | tuple[list[str], list[list[str]]]:
     if isinstance(value, (str, os.PathLike)):
         return str(os.fspath(value))
     rows = list(value)
@@ -263,12 +261,12 @@ def _table(value: Any) -> str | bytes:
             "table must be a path, or dictionaries with the same keys, such as those of "
             'frame.to_dict("records")'
         )
-    text = io.StringIO()
-    writer = csv.DictWriter(text, list(rows[0]), quoting=csv.QUOTE_ALL, lineterminator="\n")
+    names = list(rows[0])
+    cells = [["" if row[name] is None else str(row[name]) for name in names] for row in rows]
+    if any("\0" in cell for row in cells for cell in row):
+        raise ValueError("a value of table has a NUL byte, which no argument can")
     # The first name of a file from Excel may still have its byte order mark.
-    writer.writerow({name: str(name).removeprefix("\ufeff") for name in rows[0]})
-    writer.writerows(rows)
-    return os.fsencode(text.getvalue())
+    return [str(name).removeprefix("\ufeff").strip() for name in names], cells
 
 
 def _params(value: Any) -> list[tuple[str, list[str]]]:

@@ -10,6 +10,13 @@ use remuda::{Command, FrontEnd, Input, Limits, Retry, Settings};
 use crate::errors::exception;
 use crate::link::id;
 
+#[derive(Debug, FromPyObject)]
+enum Table {
+    Path(OsString),
+    /// A header and its rows.
+    Rows(Vec<String>, Vec<Vec<OsString>>),
+}
+
 /// The attributes of `remuda._options.Options` that every job has.
 #[derive(Debug, FromPyObject)]
 pub(crate) struct Options {
@@ -60,7 +67,7 @@ pub(crate) struct Request {
     array: Option<String>,
     lines: Option<Vec<OsString>>,
     each_line: Option<PathBuf>,
-    table: Option<Content>,
+    table: Option<Table>,
     each_file: Vec<String>,
     params: Vec<(String, Vec<OsString>)>,
     /// Each with true if it names one path, whatever its braces.
@@ -103,9 +110,14 @@ impl Request {
         self.array.as_ref().map(|text| command.numbers(text));
         self.each_file.iter().fold(&mut *command, Command::each_file);
         self.params.iter().fold(&mut *command, |it, (name, values)| it.param(name, values));
+        let line = |row: &Vec<OsString>| {
+            Vec::from_iter(row.iter().map(|it| it.as_encoded_bytes())).join(&0)
+        };
         match &self.table {
-            Some(Content::Named(path)) => command.table(path),
-            Some(Content::Bytes(text)) => command.rows_in(&text[..]),
+            Some(Table::Path(path)) => command.table(path),
+            Some(Table::Rows(header, rows)) => {
+                command.list(client::TaskList::of(Some(header.clone()), rows.iter().map(line)))
+            }
             None => command,
         };
     }

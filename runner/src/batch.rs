@@ -16,7 +16,7 @@ use crate::template::{for_bash, line_of};
 const ITEM: &str = "item";
 
 /// With `is_slurm_array`, tasks also have their index where a script for Slurm reads it.
-pub(crate) fn command_of(tasks: &mut [Task], is_slurm_array: bool) -> remuda::Result<Command> {
+pub(crate) fn command_of(tasks: &mut [Task], is_slurm_array: bool) -> Command {
     // A job has one program.
     if tasks.iter().any(|task| task.is_text) {
         for task in tasks.iter_mut().filter(|task| !task.is_text) {
@@ -38,10 +38,10 @@ pub(crate) fn command_of(tasks: &mut [Task], is_slurm_array: bool) -> remuda::Re
         pair[0].index.checked_add(1) == Some(pair[1].index) && pair[0].number + 1 == pair[1].number
     };
     if tasks.windows(2).all(follows) {
-        let mut command = with_table(tasks)?;
+        let mut command = with_table(tasks);
         let offsets = Vec::from_iter(numbers(&tasks[0], tasks[0].index));
         command.first_line_index(tasks[0].index).env(NUMBERING_VARIABLE, offsets.join(" "));
-        return Ok(command);
+        return command;
     }
     // A job counts without gaps. After `--resume`, each task needs a further program to set its numbers.
     let with_variable = |task: &Task| {
@@ -56,13 +56,13 @@ pub(crate) fn command_of(tasks: &mut [Task], is_slurm_array: bool) -> remuda::Re
         let partial_folders = task.partial_folders.clone();
         Task { label: task.label.clone(), words, partial_folders, ..Task::default() }
     };
-    let mut command = with_table(&Vec::from_iter(tasks.iter().map(with_variable)))?;
+    let mut command = with_table(&Vec::from_iter(tasks.iter().map(with_variable)));
     // Only the worker knows the slot.
     command.env(NUMBERING_VARIABLE, "");
-    Ok(command)
+    command
 }
 
-fn with_table(tasks: &[Task]) -> remuda::Result<Command> {
+fn with_table(tasks: &[Task]) -> Command {
     let first = &tasks[0].words;
     let mut command = Command::new(OsStr::from_bytes(&first[0]));
     let mut header = vec![ITEM.to_owned()];
@@ -93,6 +93,6 @@ fn with_table(tasks: &[Task]) -> remuda::Result<Command> {
         row.extend(column_of(&task.partial_folders));
         row
     };
-    command.list(TaskList::of(Some(header), tasks.iter().map(row))?);
-    Ok(command)
+    command.list(TaskList::of(Some(header), tasks.iter().map(row))).prefilled();
+    command
 }

@@ -1,5 +1,6 @@
 //! Refuses commands that are written for another tool, and would succeed here with another meaning.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use proto::description::SLOT_VARIABLE;
@@ -13,8 +14,8 @@ use crate::placeholder::Offer;
 const OPERATORS: [&str; 14] =
     ["|", "||", "|&", "&", "&&", "<", ">", ">>", "2>", "2>>", "&>", "2>&1", ">&2", "1>&2"];
 
-/// The placeholders of `remuda submit`, and of `parallel --plus`.
-const OF_SUBMIT: [&str; 7] = ["line", "index", "file", "path", "name", "stem", "dir"];
+/// The placeholders of `--each-file`, and of `parallel --plus`.
+const OF_FILES: [&str; 5] = ["file", "path", "name", "stem", "dir"];
 const OF_PLUS: [&str; 9] = ["..", "...", "/..", "/...", "+/", "+.", "+..", "##", "0#"];
 
 pub(crate) const CHANGE_IN_BASH: &str =
@@ -32,13 +33,7 @@ pub(crate) fn refuse_perl(typed: &[Vec<u8>]) -> Result<(), Failure> {
 }
 
 /// Fails if a text in braces is surely meant as a placeholder.
-pub(crate) fn refuse_look_alike(
-    before: &[u8],
-    inner: &str,
-    after: &[u8],
-    offer: &Offer,
-) -> Result<(), Failure> {
-    let is_word = inner.starts_with(char::is_alphabetic) && inner.bytes().all(shell::is_of_name);
+pub(crate) fn refuse_look_alike(before: &[u8], inner: &str, after: &[u8]) -> Result<(), Failure> {
     // After other text, it may be the count of a regular expression.
     let is_number = inner.trim_end_matches(['.', '/']).parse::<u8>().is_ok()
         && (before.last().is_none_or(|last| b" />_=".contains(last))
@@ -51,11 +46,9 @@ pub(crate) fn refuse_look_alike(
         _ if is_number => {
             "a task gets further values from another :::, from --colsep, or with -n".to_owned()
         }
-        _ if OF_SUBMIT.contains(&inner) || is_word && !offer.names.is_empty() => {
-            let names =
-                String::from_iter(offer.names.iter().map(|(name, _)| format!(" {{{name}}}")));
+        _ if OF_FILES.contains(&inner) => {
             format!(
-                "there are {{}} {{.}} {{/}} {{//}} {{/.}} {{#}}{names}; in a command of one word, '{{{inner}}}' in single quotes stays text"
+                "items have {{}} {{.}} {{/}} {{//}} {{/.}}; for the braces as text, write \\{{{inner}}}"
             )
         }
         _ => return Ok(()),
@@ -84,7 +77,10 @@ pub(crate) fn refuse_parameter_as_variable(
     offer: &Offer,
 ) -> Result<(), Failure> {
     let text = String::from_utf8_lossy(&typed.join(&b' ')).into_owned();
-    for (name, _) in &offer.names {
+    // A table may have very many columns.
+    let words =
+        BTreeSet::from_iter(text.split(|letter: char| !letter.is_alphanumeric() && letter != '_'));
+    for name in offer.names.keys().filter(|name| words.contains(name.as_str())) {
         // As in `--lr $lr` and `lr=$lr`, the name of an option sets nothing.
         let text = text
             .replace(&format!("{name}=${name}"), &format!("${name}"))

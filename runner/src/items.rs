@@ -2,25 +2,27 @@
 //!
 //! The first source is read as its items arrive. The others are held in memory, and change faster.
 
-use std::collections::BTreeSet;
-use std::ffi::{OsStr, OsString};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use client::{Code, JobTasks, LinesFrom};
+use client::{Code, JobTasks, TaskList};
 use regex::bytes::{Regex, RegexBuilder};
 use remuda::Command;
+use remuda::flags::is_mark;
+use remuda::rows::{Columns, read_table, wanted_names};
+use template::Part;
 use terminal::failure::Failure;
 use terminal::output;
 
 use crate::flags::Run;
 use crate::lines::Lines;
-use crate::placeholder::{Field, Item, Offer, Part, Placeholder};
+use crate::placeholder::{Field, Item, Offer, Placeholder};
+use crate::template::for_bash;
 
 pub(crate) type Items = Box<dyn Iterator<Item = Result<Item, Failure>> + Send>;
-
-const MARKS: [&str; 4] = [":::", "::::", ":::+", "::::+"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Grouping {
@@ -33,7 +35,7 @@ pub(crate) enum Grouping {
 #[derive(Default)]
 pub(crate) struct Sources {
     all: Vec<Items>,
-    names: Vec<(String, Placeholder)>,
+    names: BTreeMap<String, Placeholder>,
     value_count: usize,
     named_count: usize,
     has_nul_ends: bool,
@@ -51,10 +53,6 @@ pub(crate) fn command_of(flags: &Run) -> Vec<Vec<u8>> {
         .take_while(|word| !is_mark(word))
         .map(|word| word.as_bytes().to_vec())
         .collect()
-}
-
-fn is_mark(word: &OsStr) -> bool {
-    MARKS.iter().any(|mark| word == *mark)
 }
 
 impl Sources {
@@ -193,35 +191,37 @@ impl Sources {
 
     fn add_table(&mut self, path: &Path, flags: &Run) -> Result<(), Failure> {
         self.claim(path)?;
-        // The columns that the command names show which row is the header.
-        let typed = String::from_utf8_lossy(&command_of(flags).join(&b' ')).replace("${", "");
-        let names = typed
-            .split('{')
-            .skip(1)
-            .filter_map(|rest| Some(rest.split_once('}')?.0.trim_end_matches(['.', '/'])));
-        let is_of_other_source = |name: &&str| {
-            self.names.iter().any(|(known, _)| known == name)
-                || flags
-                    .param
-                    .iter()
-                    .any(|text| text.as_bytes().starts_with(format!("{name}=").as_bytes()))
-        };
-        let columns =
-            names.filter(|name| name.starts_with(char::is_alphabetic) && !is_of_other_source(name));
-        let wanted = String::from_iter(columns.map(|name| format!("{{{name}}}")));
-        let mut command = Command::new("true");
-        command.arg(if wanted.is_empty() { "{line}" } else { &wanted });
-        let tasks = tasks_of(match remuda::flags::list("--table", path)? {
-            LinesFrom::Local(path) => command.table(path),
-            LinesFrom::Memory(text) => command.table_in(text),
-        })?;
-        let mut header = tasks.header().unwrap_or_default().to_vec();
-        for (position, spelling) in
-            tasks.columns_in(&[wanted.as_bytes()]).map_err(remuda::Error::from)?.unwrap_or_default()
-        {
-            header[position as usize] = spelling;
+        let mut words = command_of(flags);
+        if words.len() == 1 {
+            words = for_bash(words.concat());
         }
-        self.add_columns(&header, rows_of(tasks))
+        let is_of_other_source = |placeholder: &String| {
+            Part::readings(placeholder).any(|(name, _)| {
+                let start = format!("{name}=");
+                self.names.contains_key(name)
+                    || flags.param.iter().any(|text| text.as_bytes().starts_with(start.as_bytes()))
+            })
+        };
+        let mut wanted = wanted_names(&words, std::iter::empty::<&str>());
+        wanted.retain(|placeholder| !is_of_other_source(placeholder));
+        let list = read_table(remuda::flags::list("--table", path)?, &wanted)?;
+        let header = list.header.clone().unwrap_or_default();
+        let columns = Columns::of(&header);
+        let first = self.named_count;
+        // Nothing can use a name that two columns have.
+        let usable = |name: &String| {
+            if columns.positions(name).is_ok() { name.clone() } else { String::new() }
+        };
+        self.add_columns(&Vec::from_iter(header.iter().map(usable)), rows_of(list))?;
+        for placeholder in &wanted {
+            if let Some((spelling, positions)) = columns.find(placeholder)? {
+                let field = Field::Named(first + positions[0] as usize);
+                self.names
+                    .entry(spelling.to_owned())
+                    .or_insert(Placeholder { field, part: Part::Whole });
+            }
+        }
+        Ok(())
     }
 
     fn add_lines(&mut self, path: &Path) -> Result<(), Failure> {
@@ -267,7 +267,7 @@ impl Sources {
         rows: impl Iterator<Item = Vec<Vec<u8>>> + Send + 'static,
     ) -> Result<(), Failure> {
         for name in names {
-            if self.names.iter().any(|(known, _)| known == name) {
+            if self.names.contains_key(name) {
                 return Err(Failure::usage(format!("two values are named {name}"))
                     .hint("rename a column or parameter"));
             }
@@ -317,7 +317,7 @@ fn separator(text: &str) -> Result<Regex, Failure> {
 fn files_like(patterns: &[String]) -> remuda::Result<BTreeSet<PathBuf>> {
     let mut all = BTreeSet::new();
     for pattern in patterns {
-        let (files, note) = remuda::files_like(pattern)?;
+        let (files, note) = remuda::rows::files_like(pattern)?;
         output::notes(Code::FilePattern, note);
         all.extend(files.iter().map(|file| PathBuf::from_iter(file.components())));
     }
@@ -326,13 +326,14 @@ fn files_like(patterns: &[String]) -> remuda::Result<BTreeSet<PathBuf>> {
 
 /// Returns the tasks that `remuda submit` would make.
 fn tasks_of(command: &mut Command) -> remuda::Result<JobTasks> {
-    let mut checked = command.written_by(remuda::FrontEnd::Flags, None).check()?;
-    output::all_notes(checked.coded_notes());
-    Ok(checked.draft().tasks()?)
+    let checked = command.written_by(remuda::FrontEnd::Flags, None).check()?;
+    let (tasks, notes) = checked.tasks()?;
+    output::all_notes(notes);
+    Ok(tasks)
 }
 
-fn rows_of(tasks: JobTasks) -> impl Iterator<Item = Vec<Vec<u8>>> {
-    (0..).map_while(move |origin| {
-        Some(tasks.at_origin(origin).1?.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect())
+fn rows_of(list: TaskList) -> impl Iterator<Item = Vec<Vec<u8>>> {
+    (0..).map_while(move |row| {
+        Some(list.line(row)?.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect())
     })
 }

@@ -28,12 +28,16 @@ impl Lines {
     pub(crate) fn open(path: &Path, has_nul_ends: bool) -> Result<Lines, Failure> {
         let is_stdin = path == Path::new("-");
         let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
-        let reader: Box<dyn Read + Send> = match is_stdin {
-            true => Box::new(std::io::stdin()),
-            false => Box::new(
-                File::open(path)
-                    .map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?,
-            ),
+        let open = || {
+            File::open(path).map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))
+        };
+        let reader: Box<dyn Read + Send> = if is_stdin {
+            Box::new(std::io::stdin())
+        } else if path.is_file() {
+            Box::new(text::decoding(open()?))
+        } else {
+            // The search for a byte order mark would hold back a short first item.
+            Box::new(open()?)
         };
         Ok(Lines {
             name,

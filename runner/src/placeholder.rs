@@ -1,5 +1,10 @@
 //! The placeholders of a command, and the items that fill them.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use template::Part;
+
 /// One combination of the values of all sources.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Item {
@@ -16,7 +21,7 @@ pub(crate) struct Item {
 /// The placeholders that the sources of items offer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Offer {
-    pub(crate) names: Vec<(String, Placeholder)>,
+    pub(crate) names: BTreeMap<String, Placeholder>,
     /// The highest number of a value. A higher one in braces is text, as in a regular expression.
     pub(crate) width: usize,
     /// True with `-X`, where a task has no fixed number of items through which numbers could count.
@@ -40,25 +45,11 @@ pub(crate) enum Field {
     Value(usize),
     Named(usize),
     TaskNumber,
+    /// The task's `$REMUDA_INDEX`, which counts from 0.
+    Index,
+    /// All values of an item, with tabs between them.
+    Line,
 }
-
-/// A part of a path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
-    Whole,
-    WithoutExtension,
-    Name,
-    Folder,
-    Stem,
-}
-
-const ENDINGS: [(&str, Part); 5] = [
-    ("", Part::Whole),
-    (".", Part::WithoutExtension),
-    ("/", Part::Name),
-    ("//", Part::Folder),
-    ("/.", Part::Stem),
-];
 
 impl Item {
     pub(crate) fn of(value: Vec<u8>) -> Item {
@@ -107,18 +98,21 @@ impl Offer {
     /// Returns the placeholder that has this text between its braces.
     pub(crate) fn find(&self, text: &str) -> Option<Placeholder> {
         let numbered = if self.counts_in_items { Field::NumberedInItem } else { Field::Numbered };
-        ENDINGS.into_iter().find_map(|(ending, part)| {
-            let head = text.strip_suffix(ending)?;
-            let field =
-                match self.names.iter().find(|(name, _)| name == head) {
-                    Some((_, named)) if part == Part::Whole => return Some(*named),
-                    Some((_, named)) => Some(named.field).filter(|_| named.part == Part::Whole)?,
-                    None if head.is_empty() => Field::All,
-                    None if text == "#" => Field::TaskNumber,
-                    None => numbered(head.parse().ok().filter(|number: &isize| {
-                        (1..=self.width).contains(&number.unsigned_abs())
-                    })?),
-                };
+        Part::readings(text).find_map(|(head, part)| {
+            let field = match self.names.get(head) {
+                Some(named) if part == Part::Whole => return Some(*named),
+                Some(named) if named.part == Part::Whole => named.field,
+                Some(_) => return None,
+                None if head.is_empty() => Field::All,
+                None if text == "#" => Field::TaskNumber,
+                None if head == "index" => Field::Index,
+                None if head == "line" => Field::Line,
+                None => {
+                    let is_offered =
+                        |number: &isize| (1..=self.width).contains(&number.unsigned_abs());
+                    numbered(head.parse().ok().filter(is_offered)?)
+                }
+            };
             Some(Placeholder { field, part })
         })
     }
@@ -129,7 +123,7 @@ impl Placeholder {
     pub(crate) fn is_per_item(self) -> bool {
         matches!(
             self.field,
-            Field::All | Field::NumberedInItem(_) | Field::Named(_) | Field::Value(_)
+            Field::All | Field::Line | Field::NumberedInItem(_) | Field::Named(_) | Field::Value(_)
         )
     }
 
@@ -138,53 +132,29 @@ impl Placeholder {
         self,
         item: &'a Item,
         items: &'a [Item],
-        task_number: &'a str,
+        task_number: u64,
         follows_name: bool,
-    ) -> Vec<&'a [u8]> {
+    ) -> Vec<Cow<'a, [u8]>> {
+        let own = |value: &[u8]| vec![Cow::Owned(self.part.of(value).to_vec())];
         let item = item.placed(follows_name);
         let items = items.iter().map(|item| item.placed(follows_name));
         let value = match self.field {
-            Field::TaskNumber => return vec![task_number.as_bytes()],
-            Field::All => return item.plain().iter().map(|value| self.part.of(value)).collect(),
+            Field::TaskNumber => return own(task_number.to_string().as_bytes()),
+            Field::Index => return own(task_number.saturating_sub(1).to_string().as_bytes()),
+            Field::Line => return own(&Vec::from_iter(item.all()).join(&b'\t')),
+            Field::All => {
+                return item.plain().iter().map(|value| self.part.of(value).into()).collect();
+            }
             Field::Value(position) => item.unsplit.get(position).or(item.values.get(position)),
             Field::NumberedInItem(number) => nth(item.plain().iter(), number),
             Field::Named(position) => item.named.get(position),
             Field::Numbered(number) => nth(items.flat_map(Item::plain), number),
         };
-        Vec::from_iter(value.map(|value| self.part.of(value)))
+        Vec::from_iter(value.map(|value| self.part.of(value).into()))
     }
 }
 
 fn nth<T>(mut values: impl DoubleEndedIterator<Item = T>, number: isize) -> Option<T> {
     let position = number.unsigned_abs() - 1;
     if number > 0 { values.nth(position) } else { values.nth_back(position) }
-}
-
-impl Part {
-    fn of(self, path: &[u8]) -> &[u8] {
-        let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-        let extension_bytes =
-            name.iter().rposition(|byte| *byte == b'.').map_or(0, |dot| name.len() - dot);
-        match self {
-            Part::Whole => path,
-            Part::WithoutExtension => &path[..path.len() - extension_bytes],
-            Part::Name => name,
-            Part::Stem => &name[..name.len() - extension_bytes],
-            Part::Folder => {
-                let path = without_last_slashes(path);
-                let slash = path.iter().rposition(|byte| *byte == b'/');
-                slash.map_or(b".", |slash| without_last_slashes(&path[..=slash]))
-            }
-        }
-    }
-}
-
-/// Keeps the slash of the root.
-fn without_last_slashes(mut path: &[u8]) -> &[u8] {
-    while path.len() > 1
-        && let Some(rest) = path.strip_suffix(b"/")
-    {
-        path = rest;
-    }
-    path
 }

@@ -428,7 +428,7 @@ impl<'a> Site<'a> {
         // In a job of a Slurm array, that variable is the shell's.
         let is_slurm_array =
             self.flags.array.is_some() && std::env::var_os(ARRAY_VARIABLE).is_none();
-        let mut command = batch::command_of(tasks, is_slurm_array)?;
+        let mut command = batch::command_of(tasks, is_slurm_array);
         command.written_by(FrontEnd::Flags, None).directives(false).limits(&self.limits);
         command.script_name(shown_command(self.flags));
         let functions = tasks.iter().flat_map(|task| &task.functions);

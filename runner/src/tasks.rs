@@ -5,13 +5,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::Code;
 use parking_lot::Mutex;
 use proto::limits::ARGUMENT_BYTES;
 use proto::mirror::{PartialFolders, column_of};
 use template::shell::FileWords;
 use terminal::failure::Failure;
-use terminal::output;
 
 use crate::code_check::CodeCheck;
 use crate::functions;
@@ -113,7 +111,6 @@ pub(crate) struct Tasks {
     /// The folders elsewhere of the last item that `-X` has read.
     last_folders: BTreeSet<PathBuf>,
     task_count: u64,
-    has_warned: bool,
 }
 
 impl Group {
@@ -176,7 +173,6 @@ impl Tasks {
             share: 0,
             last_folders: BTreeSet::new(),
             task_count: 0,
-            has_warned: false,
         }
     }
 
@@ -210,7 +206,8 @@ impl Tasks {
     }
 
     pub(crate) fn has_numbered_tasks(&self) -> bool {
-        self.uses_index || self.template.uses(|field| field == Field::TaskNumber)
+        self.uses_index
+            || self.template.uses(|field| matches!(field, Field::TaskNumber | Field::Index))
     }
 
     fn undone_keys(&mut self, items: &mut Vec<Item>) -> Vec<Key> {
@@ -275,10 +272,6 @@ impl Tasks {
                 task.refusal = Some(failure.text().to_owned());
             }
             Ok(filled) => {
-                output::notes(
-                    Code::PlaceholderInCode,
-                    filled.warning.filter(|_| !std::mem::replace(&mut self.has_warned, true)),
-                );
                 task.words = filled.words;
                 task.is_text = filled.is_text;
             }

@@ -1,8 +1,11 @@
 //! Turns the user's command and the items of a task into a program with its arguments.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
-use template::shell::{self, Place, Quoting, Reader, is_of_name};
+use template::command::{self, Mistake};
+use template::shell::{self, Place, Quoting, Reader, split_assignment};
+use template::{Slot as Braces, Slots};
 use terminal::failure::Failure;
 
 use crate::placeholder::{Field, Item, Offer, Placeholder};
@@ -51,18 +54,14 @@ struct Chunk(Vec<Piece>);
 #[derive(Debug)]
 enum Piece {
     Text(Vec<u8>),
-    Value(Slot),
+    Value(Box<Slot>),
 }
 
 #[derive(Clone, Debug)]
 struct Slot {
-    range: Range<usize>,
+    braces: Braces,
     placeholder: Placeholder,
-    place: Place,
-    must_part: bool,
     follows_name: bool,
-    /// True if the shell may compute with the value.
-    meets_arithmetic: bool,
     /// True if the command cuts the value apart or compares it.
     is_used_as_text: bool,
 }
@@ -88,14 +87,12 @@ pub(crate) struct Filled {
     pub(crate) words: Vec<Vec<u8>>,
     /// True if the words are those of [`for_bash`].
     pub(crate) is_text: bool,
-    pub(crate) warning: Option<String>,
 }
 
 struct Filling<'a> {
     template: &'a Template,
     items: &'a [Item],
-    task_number: String,
-    warning: Option<String>,
+    task_number: u64,
     /// True if the command so far uses [`START_VARIABLE`].
     needs_start: bool,
 }
@@ -107,30 +104,7 @@ impl Template {
         if template.slots().next().is_some() {
             return Ok(template);
         }
-        let mut words = typed.iter().flat_map(|text| text.split(u8::is_ascii_whitespace));
-        if !typed.is_empty()
-            && words.all(|word| word.is_empty() || split_assignment(word).is_some())
-        {
-            return Err(Failure::usage(
-                "the command has no program, so each item would run as one",
-            )
-            .hint("if that is meant, write {} at its end"));
-        }
-        // The mere name of a program needs no shell.
-        let text = match typed {
-            [text] if !shell::is_plain(text) => text.trim_ascii_end(),
-            _ => return Template::as_typed(&[typed, &[b"{}".to_vec()]].concat(), around),
-        };
-        let begins_command = text.last().is_none_or(|last| {
-            b";|&".contains(last) && Place::after(&text[..text.len() - 1]).is(Quoting::Bare)
-        });
-        if begins_command || Place::after(text).is(Quoting::Inert) {
-            return Err(Failure::usage(
-                "the command has no placeholder, and no item can follow its end",
-            )
-            .hint("write {} where the item belongs"));
-        }
-        Template::as_typed(&[[text, b" {}"].concat()], around)
+        Template::as_typed(&command::with_item(typed).map_err(failure_of)?, around)
     }
 
     fn as_typed(typed: &[Vec<u8>], around: &Surroundings<'_>) -> Result<Template, Failure> {
@@ -138,7 +112,7 @@ impl Template {
         habits::refuse_parameter_as_variable(typed, around.offer)?;
         let of = |words, form| Template { words, form, has_groups, changes_folder };
         match typed {
-            [] => return Ok(of(vec![Word::argument(b"{}", around)?], Form::Text)),
+            [] => return Ok(of(vec![Word::code(b"{}", around)?], Form::Text)),
             [text] => {
                 let word = Word::code(text, around)?.with_uses_as_text(typed, 0, around);
                 return Ok(of(vec![word], Form::Text));
@@ -149,20 +123,8 @@ impl Template {
         let mut words = Vec::new();
         for (position, text) in typed.iter().enumerate() {
             let word = match shell::reader_of(text, &typed[..position]) {
-                Some(Reader::Other(name)) => {
-                    let place_after =
-                        |open: &[u8]| Place::in_code_of(name.clone(), &typed[..position], open);
-                    Word::argument_at(text, &place_after, around)?
-                }
-                // With `sh -c {}`, the user says that the items are code.
-                Some(Reader::Shell)
-                    if braces_at(text).is_none_or(|inner| {
-                        inner.len() + 2 < text.len() || around.offer.find(inner).is_none()
-                    }) =>
-                {
-                    Word::code(text, around)?
-                }
-                _ => Word::argument(text, around)?,
+                Some(Reader::Shell) => Word::code(text, around)?,
+                _ => Word::argument(typed, position, around)?,
             };
             words.push(word.with_uses_as_text(typed, position, around));
         }
@@ -187,13 +149,7 @@ impl Template {
 
     /// Returns a task's command. All that are no text have the same program, and as many arguments.
     pub(crate) fn fill(&self, items: &[Item], task_number: u64) -> Result<Filled, String> {
-        let mut filling = Filling {
-            template: self,
-            items,
-            task_number: task_number.to_string(),
-            warning: None,
-            needs_start: false,
-        };
+        let mut filling = Filling { template: self, items, task_number, needs_start: false };
         let mut words = Vec::new();
         for word in &self.words {
             match word {
@@ -204,9 +160,9 @@ impl Template {
                 }
             }
         }
-        let Filling { warning, needs_start, .. } = filling;
+        let needs_start = filling.needs_start;
         let mut text = match self.form {
-            Form::Program if !needs_start => return Ok(Filled { words, is_text: false, warning }),
+            Form::Program if !needs_start => return Ok(Filled { words, is_text: false }),
             Form::Program => text_of(&words, 0, needs_start),
             Form::Words { assignment_count } => text_of(&words, assignment_count, needs_start),
             Form::Text => words.join(&b' '),
@@ -214,7 +170,7 @@ impl Template {
         if needs_start {
             text.splice(..0, format!("export {START_VARIABLE}=\"$(pwd -P)\"; ").into_bytes());
         }
-        Ok(Filled { words: for_bash(text), is_text: true, warning })
+        Ok(Filled { words: for_bash(text), is_text: true })
     }
 
     fn slots(&self) -> impl Iterator<Item = &Slot> {
@@ -227,48 +183,38 @@ impl Template {
 }
 
 impl Word {
-    fn argument(text: &[u8], around: &Surroundings<'_>) -> Result<Word, Failure> {
-        Word::argument_at(text, &|_| Place::default(), around)
-    }
-
-    fn argument_at(
-        text: &[u8],
-        place_after: &dyn Fn(&[u8]) -> Place,
+    fn argument(
+        typed: &[Vec<u8>],
+        position: usize,
         around: &Surroundings<'_>,
     ) -> Result<Word, Failure> {
-        let slots = take_slots(&mut text.to_vec(), place_after, around.offer)?;
-        Ok(Word::Argument(Chunk::of(text, 0..text.len(), &slots)))
+        let text = &typed[position];
+        let found = Slots::of_word(typed, position, &|name| around.offer.find(name).is_some());
+        let slots = known_slots(text, &found, around.offer)?;
+        let mut pieces = Vec::new();
+        let mut start = 0;
+        for escaped in found.all.iter().filter(|braces| braces.is_escaped()) {
+            pieces.extend(Chunk::of(text, start..escaped.range.start - 1, &slots).0);
+            start = escaped.range.start;
+        }
+        pieces.extend(Chunk::of(text, start..text.len(), &slots).0);
+        Ok(Word::Argument(Chunk(pieces)))
     }
 
     fn code(text: &[u8], around: &Surroundings<'_>) -> Result<Word, Failure> {
         shell::check_depth(text).map_err(Failure::usage)?;
-        let mut masked = text.to_vec();
-        let mut slots = take_slots(&mut masked, &Place::after, around.offer)?;
-        for slot in &mut slots {
-            slot.meets_arithmetic = shell::has_arithmetic(text);
-            let before = &text[..slot.range.start];
-            let after = &text[slot.range.end..];
-            let further_shell = if shell::pipes_into_shell(after) {
-                "the shell after the pipe"
-            } else if shell::feeds_shell(before) {
-                "the shell that reads this text"
-            } else if shell::evaluates_variable(after) && slot.place.interpreter.is_none() {
-                "the later eval or shell"
-            } else {
-                continue;
-            };
-            slot.place.interpreter = Some(further_shell.to_owned());
-            // Behind these, the value has quotes for that shell, or is meant as its code.
-            slot.place.is_split = !["'", "\"", "echo ", "<<<", "<<< "]
-                .iter()
-                .any(|it| before.ends_with(it.as_bytes()));
+        let found = Slots::of_script(text, &|name| around.offer.find(name).is_some());
+        let slots = known_slots(text, &found, around.offer)?;
+        let masked = found.masked;
+        if matches!(&slots[..], [only] if only.braces.range.len() == text.len()) {
+            return Ok(Word::Argument(Chunk::of(text, 0..text.len(), &slots)));
         }
         let mut chunks = Vec::new();
         let mut start = 0;
         for slot in slots.iter().filter(|slot| around.has_groups && slot.placeholder.is_per_item())
         {
-            if slot.range.start >= start {
-                let word = word_around(&masked, &slot.range).ok_or_else(|| {
+            if slot.braces.range.start >= start {
+                let word = word_around(&masked, &slot.braces.range).ok_or_else(|| {
                     Failure::usage("-n and -X cannot repeat the word around a placeholder here")
                         .hint(
                             "give it a word of its own, as in 'for f in {}; do work \"$f\"; done'",
@@ -297,8 +243,9 @@ impl Word {
         let text = &typed[position];
         for piece in chunks.iter_mut().flat_map(|chunk| &mut chunk.0) {
             let Piece::Value(slot) = piece else { continue };
-            let before = [earlier, &[text[..slot.range.start].to_vec()]].concat().join(&b' ');
-            let after = String::from_utf8_lossy(&text[slot.range.end..]);
+            let before =
+                [earlier, &[text[..slot.braces.range.start].to_vec()]].concat().join(&b' ');
+            let after = String::from_utf8_lossy(&text[slot.braces.range.end..]);
             slot.is_used_as_text = around.uses_argument_as_text
                 || path_texts::is_used_as_text(&String::from_utf8_lossy(&before), &after);
         }
@@ -310,12 +257,12 @@ impl Chunk {
     fn of(text: &[u8], range: Range<usize>, slots: &[Slot]) -> Chunk {
         let mut pieces = Vec::new();
         let mut start = range.start;
-        for slot in slots.iter().filter(|slot| range.contains(&slot.range.start)) {
+        for slot in slots.iter().filter(|slot| range.contains(&slot.braces.range.start)) {
             pieces.extend([
-                Piece::Text(text[start..slot.range.start].to_vec()),
-                Piece::Value(slot.clone()),
+                Piece::Text(text[start..slot.braces.range.start].to_vec()),
+                Piece::Value(slot.clone().into()),
             ]);
-            start = slot.range.end;
+            start = slot.braces.range.end;
         }
         pieces.push(Piece::Text(text[start..range.end].to_vec()));
         pieces.retain(|piece| !matches!(piece, Piece::Text(text) if text.is_empty()));
@@ -325,7 +272,7 @@ impl Chunk {
     fn slots(&self) -> impl Iterator<Item = &Slot> {
         self.0
             .iter()
-            .filter_map(|piece| if let Piece::Value(slot) = piece { Some(slot) } else { None })
+            .filter_map(|piece| if let Piece::Value(slot) = piece { Some(&**slot) } else { None })
     }
 }
 
@@ -370,20 +317,7 @@ impl Filling<'_> {
                 }
             };
             let values =
-                slot.placeholder.values(item, self.items, &self.task_number, slot.follows_name);
-            if let Some(name) = &slot.place.interpreter
-                && let Some(value) = values.iter().find(|value| could_harm(value, &slot.place))
-            {
-                let value = String::from_utf8_lossy(value);
-                self.warning = Some(format!(
-                    "{name} reads {value:?} as a part of its code: pass the value as an argument of its own"
-                ));
-            }
-            if slot.meets_arithmetic
-                && values.iter().any(|value| shell::has_command_in_subscript(value))
-            {
-                return Err("bash could run a part of it as a command, in arithmetic".to_owned());
-            }
+                slot.placeholder.values(item, self.items, self.task_number, slot.follows_name);
             if slot.is_used_as_text && values != self.typed_values(slot, item) {
                 let why = "the command cuts up or compares this path, but workers have it under another \
                            spelling; give relative items, or use --in-place on a shared disk";
@@ -391,7 +325,10 @@ impl Filling<'_> {
             }
             let starts = self.starts_of(slot, item, &values);
             self.needs_start |= starts.iter().any(Option::is_some);
-            if slot.place.layers.is_empty() {
+            let values = Vec::from_iter(values.iter().map(|value| &**value));
+            // This also refuses a value that another language would read as code.
+            let spelled = slot.braces.spell(&values, &starts)?;
+            if slot.braces.place.layers.is_empty() {
                 let marked = |(value, start): (&&[u8], &Option<&str>)| {
                     Vec::from_iter(
                         start.map(|_| START_MARK).into_iter().chain(value.iter().copied()),
@@ -404,17 +341,19 @@ impl Filling<'_> {
                 text.extend(arguments.join(&b' '));
                 continue;
             }
-            let unsafe_place = "no quotes are safe at its place in the command; begin that with `f={};` and use \"$f\"";
-            text.extend(
-                slot.place.spell_paths(&values, &starts, slot.must_part).ok_or(unsafe_place)?,
-            );
+            text.extend(spelled);
         }
         Ok(vec![text])
     }
 
     /// Returns for each value the variable that must precede it. An item that was absolute leads to its file
     /// from any folder.
-    fn starts_of(&self, slot: &Slot, item: &Item, values: &[&[u8]]) -> Vec<Option<&'static str>> {
+    fn starts_of(
+        &self,
+        slot: &Slot,
+        item: &Item,
+        values: &[Cow<'_, [u8]>],
+    ) -> Vec<Option<&'static str>> {
         if !self.template.changes_folder {
             return vec![None; values.len()];
         }
@@ -423,8 +362,8 @@ impl Filling<'_> {
     }
 
     /// Returns the values as the user has spelled them.
-    fn typed_values<'a>(&'a self, slot: &Slot, item: &'a Item) -> Vec<&'a [u8]> {
-        slot.placeholder.values(item, self.items, &self.task_number, true)
+    fn typed_values<'a>(&'a self, slot: &Slot, item: &'a Item) -> Vec<Cow<'a, [u8]>> {
+        slot.placeholder.values(item, self.items, self.task_number, true)
     }
 }
 
@@ -452,47 +391,39 @@ fn quoted_argument(value: &[u8], may_have_marks: bool) -> Vec<u8> {
     quoted.join(format!(r#""${START_VARIABLE}/""#).as_bytes())
 }
 
-fn could_harm(value: &[u8], place: &Place) -> bool {
-    let has_any = |signs: &[u8]| value.iter().any(|byte| signs.contains(byte));
-    has_any(b"'\"`\\$;|&<>(){}\n") || place.is_split && has_any(b" \t*?[")
+fn failure_of(Mistake { text, hint }: Mistake) -> Failure {
+    Failure::usage(text).hint(hint)
 }
 
-/// Finds the placeholders in a text, and overwrites them with letters.
-fn take_slots(
-    text: &mut [u8],
-    place_after: &dyn Fn(&[u8]) -> Place,
-    offer: &Offer,
-) -> Result<Vec<Slot>, Failure> {
+/// Returns the placeholders of a word. Fails for other braces that are surely meant as one.
+fn known_slots(text: &[u8], found: &Slots, offer: &Offer) -> Result<Vec<Slot>, Failure> {
     let mut slots = Vec::new();
-    for start in 0..text.len() {
-        let before = &text[..start];
-        let Some(inner) = braces_at(&text[start..]).filter(|_| !before.ends_with(b"$")) else {
+    for braces in &found.all {
+        let Braces { name, range, place, .. } = braces;
+        let before = &found.masked[..range.start];
+        let is_in_code = place.interpreter.is_some()
+            || place.is(Quoting::Single)
+            || place.is(Quoting::Unknown) && name != "%";
+        // Programs have their own lines and indexes, and no flag of this run has offered them.
+        let is_foreign =
+            |it: &Placeholder| is_in_code && matches!(it.field, Field::Index | Field::Line);
+        if let Some(placeholder) = offer.find(name).filter(|it| !is_foreign(it)) {
+            command::refuse_ambiguous(braces).map_err(failure_of)?;
+            let follows_name = ends_with_name(before);
+            slots.push(Slot {
+                braces: braces.clone(),
+                placeholder,
+                follows_name,
+                is_used_as_text: false,
+            });
             continue;
-        };
-        let place = place_after(before);
-        match offer.find(inner) {
-            _ if place.is(Quoting::Inert) => {}
-            None if place.interpreter.is_some()
-                || place.is(Quoting::Single)
-                || place.is(Quoting::Unknown) && inner != "%" => {}
-            None => {
-                habits::refuse_look_alike(before, inner, &text[start + inner.len() + 2..], offer)?
-            }
-            Some(placeholder) => {
-                let range = start..start + inner.len() + 2;
-                let must_part = shell::must_part(before, &text[range.end..]);
-                let follows_name = ends_with_name(before);
-                text[range.clone()].fill(b'x');
-                slots.push(Slot {
-                    range,
-                    placeholder,
-                    place,
-                    must_part,
-                    follows_name,
-                    meets_arithmetic: false,
-                    is_used_as_text: false,
-                });
-            }
+        }
+        // Items without names leave nothing to misspell.
+        if !offer.names.is_empty() && braces.is_surely_meant() {
+            return Err(failure_of(command::unknown(name, offer.names.keys())));
+        }
+        if !is_in_code && !braces.is_escaped() {
+            habits::refuse_look_alike(before, name, &text[range.end..])?;
         }
     }
     Ok(slots)
@@ -510,12 +441,6 @@ fn ends_with_name(text: &[u8]) -> bool {
     }
 }
 
-/// Returns what stands between the braces with which a text begins.
-fn braces_at(text: &[u8]) -> Option<&str> {
-    let rest = text.strip_prefix(b"{")?;
-    str::from_utf8(&rest[..rest.iter().position(|byte| *byte == b'}')?]).ok()
-}
-
 /// Returns the word of the shell that contains `inner`, if a blank and another such word can follow it.
 fn word_around(text: &[u8], inner: &Range<usize>) -> Option<Range<usize>> {
     let layers_at = |position: usize| Place::after(&text[..position]).layers;
@@ -530,12 +455,6 @@ fn word_around(text: &[u8], inner: &Range<usize>) -> Option<Range<usize>> {
     }
     let touches_substitution = text[..start].ends_with(b")") || text[end..].starts_with(b"(");
     (layers_at(end) == layers_at(start) && !touches_substitution).then_some(start..end)
-}
-
-/// Splits `NAME=VALUE` after the sign.
-fn split_assignment(word: &[u8]) -> Option<(&[u8], &[u8])> {
-    let length = word.iter().take_while(|byte| is_of_name(**byte)).count();
-    (length > 0 && word.get(length) == Some(&b'=')).then(|| word.split_at(length + 1))
 }
 
 #[cfg(test)]

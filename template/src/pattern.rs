@@ -1,6 +1,6 @@
-//! Matches the patterns of `--output` against the files of a folder.
+//! Matches patterns against paths: those of `--each-file`, `--output` and all others.
 //!
-//! The syntax is that of a shell: `*`, `?`, `[a-z]`, `[!a-z]` and `\` within a name, `{a,b}`, and `**` for
+//! The syntax is that of a shell: `*`, `?`, `[a-z]`, `[!a-z]` or `[^a-z]`, `[[:digit:]]` and `\` within a name, `{a,b}`, and `**` for
 //! any number of folders. Only a literal dot matches a leading dot. A matching folder is selected
 //! with all its contents. Patterns are validated as part of the job's description.
 //!
@@ -8,6 +8,17 @@
 
 /// The most patterns that lists in braces may give.
 pub const ALTERNATIVES: usize = 1_000;
+
+/// The classes of POSIX that file names need, as in the locale C.
+const NAMED_CLASSES: [(&str, &[(char, char)]); 7] = [
+    ("[:digit:]", &[('0', '9')]),
+    ("[:lower:]", &[('a', 'z')]),
+    ("[:upper:]", &[('A', 'Z')]),
+    ("[:alpha:]", &[('a', 'z'), ('A', 'Z')]),
+    ("[:alnum:]", &[('0', '9'), ('a', 'z'), ('A', 'Z')]),
+    ("[:xdigit:]", &[('0', '9'), ('a', 'f'), ('A', 'F')]),
+    ("[:space:]", &[(' ', ' '), ('\t', '\r')]),
+];
 
 /// A pattern for paths.
 #[derive(Clone, Debug)]
@@ -60,6 +71,13 @@ impl Pattern {
         let alternatives =
             texts.map(|text| Parts { parts: text.split('/').map(part).collect() }).collect();
         Pattern { text: text.to_owned(), alternatives }
+    }
+
+    /// Reads the pattern for one name, in which braces are text.
+    #[must_use]
+    pub fn of_name(text: &str) -> Pattern {
+        let parts = vec![Part::Name(tokens(text))];
+        Pattern { text: text.to_owned(), alternatives: vec![Parts { parts }] }
     }
 
     /// Returns it as it was written.
@@ -188,6 +206,14 @@ fn class(text: &str) -> Option<(Token, &str)> {
     let mut rest = inner.unwrap_or(text).chars();
     let mut ranges = Vec::new();
     loop {
+        let named = NAMED_CLASSES
+            .iter()
+            .find_map(|(name, own)| Some((rest.as_str().strip_prefix(name)?, own)));
+        if let Some((behind, own)) = named {
+            ranges.extend_from_slice(own);
+            rest = behind.chars();
+            continue;
+        }
         let low = match rest.next()? {
             ']' if !ranges.is_empty() => {
                 return Some((Token::Class { is_negated, ranges }, rest.as_str()));

@@ -37,12 +37,39 @@ pub struct Place {
     pub interpreter: Option<String>,
     /// True if that program splits a value at its blanks, and expands its wildcards.
     pub is_split: bool,
+    /// True at the very start of the code of the last shell, or of that program.
+    begins_code: bool,
 }
 
 impl Place {
     /// Returns the place at the end of a shell's text.
     pub fn after(text: &[u8]) -> Place {
         Scanner::of(text).commands(false).err().unwrap_or_default()
+    }
+
+    /// Works like [`Place::after`], for the start of a word that a shell takes as its script.
+    pub(crate) fn in_script(open: &[u8]) -> Place {
+        let mut place = Place::after(open);
+        place.begins_code |= open.is_empty();
+        place
+    }
+
+    /// Returns the place of a value that this text follows. A value that is a whole script is meant as code.
+    pub(crate) fn unless_whole_script(mut self, after: &[u8]) -> Place {
+        let quote_count = after.iter().take_while(|byte| b"'\"".contains(byte)).count();
+        let outer_layers =
+            &self.layers[usize::from(self.interpreter.is_none()).min(self.layers.len())..];
+        let is_whole = match outer_layers.first() {
+            None => after.is_empty(),
+            Some(quoting) => {
+                (quote_count > 0 || *quoting == Quoting::Bare)
+                    && after.get(quote_count).is_none_or(|next| ends_word(*next))
+            }
+        };
+        if self.begins_code && is_whole {
+            self = Place { layers: outer_layers.to_vec(), ..Place::default() };
+        }
+        self
     }
 
     pub fn is(&self, quoting: Quoting) -> bool {
@@ -228,6 +255,12 @@ pub fn has_command_in_subscript(value: &[u8]) -> bool {
         .is_some_and(|(subscript, _)| subscript.contains(['$', '`']))
 }
 
+/// Splits `NAME=VALUE` after the sign.
+pub fn split_assignment(word: &[u8]) -> Option<(&[u8], &[u8])> {
+    let length = word.iter().take_while(|byte| is_of_name(**byte)).count();
+    (length > 0 && word.get(length) == Some(&b'=')).then(|| word.split_at(length + 1))
+}
+
 pub fn is_of_name(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_'
 }
@@ -299,7 +332,7 @@ impl Words {
     fn place(&self, quoting: Quoting) -> Place {
         let open = self.open.as_deref().unwrap_or_default();
         match reader_of(open, &self.whole).filter(|_| !self.is_redirected) {
-            Some(Reader::Shell) => Place::after(open).inside(quoting),
+            Some(Reader::Shell) => Place::in_script(open).inside(quoting),
             Some(Reader::Other(name)) => Place::in_code_of(name, &self.whole, open).inside(quoting),
             None => Place::of(quoting),
         }

@@ -10,7 +10,6 @@ use super::last_writes::await_cancelled;
 use crate::error::{Error, Result};
 use crate::front_end::FrontEnd;
 use crate::requests::retry::Retry;
-use crate::submission::name_inputs;
 
 /// The longest wait for another retry of the same job. The lock of one that has died expires sooner.
 const TURN_WAIT: Duration = Duration::from_secs(30);
@@ -71,11 +70,8 @@ impl Job {
             name.clone_into(&mut settings.name);
         }
         notes.extend(self.renaming_note(&settings.name)?);
-        let mut repair = retry.repair.clone();
-        if let Some((_, arguments)) = &mut repair.command {
-            name_inputs(arguments, &mut draft, &client.labels(whole.id())?.header)?;
-        }
-        notes.extend(client.repair::<Error>(&mut draft, &repair)?);
+        notes.extend(retry.repair.apply(&client, &mut draft)?);
+        notes.extend(client.note_of_new_numbers(&draft));
         notes.extend(retry.note_of_directives());
         if retry.front_end != FrontEnd::Http {
             draft.look_in_place();

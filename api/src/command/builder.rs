@@ -8,7 +8,7 @@ use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::{LinesFrom, Notes, ReuseBy, TaskList};
+use client::{Notes, ReuseBy, TaskList};
 use proto::description::{After, Noop, TRANSFER_ENTRY};
 use proto::ids::{FileId, JobId};
 use serde_json::json;
@@ -20,6 +20,7 @@ use crate::fetch::Layout;
 use crate::front_end::FrontEnd;
 use crate::options::{Limits, Settings};
 use crate::requests::source::Source;
+use crate::rows::RowSource;
 
 /// The description of a job, in the manner of [`std::process::Command`].
 ///
@@ -37,12 +38,12 @@ use crate::requests::source::Source;
 /// ```
 ///
 /// Each task starts in an empty folder on a worker. It finds its inputs under `$REMUDA_INPUTS`. The
-/// cluster keeps what it prints, the files that it writes to `$REMUDA_OUTPUTS`, and those that match
-/// [`Command::output`]. A task may run more than once if a machine fails; one outcome counts.
+/// cluster keeps what it prints, the files that it writes to `$REMUDA_OUTPUTS`, and those that it leaves in its
+/// folder, unless [`Command::output`] chooses among them. A task may run more than once if a machine fails; one outcome counts.
 ///
 /// In arguments and in the path of an input, `{index}` stands for the task's number, `{line}` for
-/// its line, and `{COLUMN}` for its field of the table. Inside shell code, use `"$REMUDA_INDEX"` and
-/// `"$REMUDA_LINE"`, so that a line is never read as code.
+/// its line, and `{COLUMN}` for its field of the table. `{COLUMN/.}` and the like take a part of a path.
+/// In the script of `sh -c`, values are quoted. One that another language could read as code fails its task.
 ///
 /// No method fails. [`Cluster::submit`](crate::Cluster::submit) or [`Command::check`] reports the
 /// first mistake.
@@ -59,7 +60,9 @@ pub struct Command {
     /// True for a transfer that is so short that it runs without a slot.
     pub(crate) is_question: bool,
     pub(crate) tasks: Tasks,
-    pub(crate) has_exact_rows: bool,
+    pub(crate) role: Role,
+    /// The sources after `:::`.
+    pub(crate) items: Vec<crate::flags::Items>,
     /// The patterns of files, and the parameters with their values, from which a table is made.
     pub(crate) file_patterns: Vec<String>,
     pub(crate) parameters: Vec<(String, Vec<OsString>)>,
@@ -99,6 +102,17 @@ pub struct Command {
     pub(crate) mistake: Option<Error>,
 }
 
+/// Who has checked the placeholders of a command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Role {
+    #[default]
+    Job,
+    /// A step of a flow, whose plan has its rows and inputs.
+    Step,
+    /// Tasks of `remuda run`, which has filled their arguments.
+    Prefilled,
+}
+
 /// The state of a script's `#REMUDA` lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Directives {
@@ -125,8 +139,8 @@ pub(crate) enum Tasks {
         first: u64,
         last: u64,
     },
-    Lines(LinesFrom),
-    Table(LinesFrom),
+    Lines(RowSource),
+    Table(RowSource),
     /// Lines or rows that need no reading.
     List(Arc<TaskList>),
 }
@@ -339,34 +353,33 @@ impl Command {
 
     /// Runs one task for each line of a local file. The output of `find -print0` works too.
     pub fn each_line(&mut self, file: impl Into<PathBuf>) -> &mut Command {
-        self.tasks = Tasks::Lines(LinesFrom::Local(file.into()));
+        self.tasks = Tasks::Lines(RowSource::Local(file.into()));
         self
     }
 
     /// Works like [`Command::each_line`], with the content of the file.
     pub fn each_line_in(&mut self, text: impl Into<Vec<u8>>) -> &mut Command {
-        self.tasks = Tasks::Lines(LinesFrom::Memory(text.into()));
+        self.tasks = Tasks::Lines(RowSource::Memory(text.into()));
         self
     }
 
     /// Runs one task for each row of a local CSV or TSV file, whose header names the columns.
     pub fn table(&mut self, file: impl Into<PathBuf>) -> &mut Command {
-        self.tasks = Tasks::Table(LinesFrom::Local(file.into()));
+        self.tasks = Tasks::Table(RowSource::Local(file.into()));
         self
     }
 
     /// Works like [`Command::table`], with the content of the file.
     pub fn table_in(&mut self, text: impl Into<Vec<u8>>) -> &mut Command {
-        self.tasks = Tasks::Table(LinesFrom::Memory(text.into()));
+        self.tasks = Tasks::Table(RowSource::Memory(text.into()));
         self
     }
 
-    /// Works like [`Command::table_in`], for a text with commas that a program has made. Its first row
-    /// is the header, and an empty row is a task.
+    /// Says that each column is a whole argument, which needs no check and no quotes.
     #[doc(hidden)]
-    pub fn rows_in(&mut self, text: impl Into<Vec<u8>>) -> &mut Command {
-        self.has_exact_rows = true;
-        self.table_in(text)
+    pub fn prefilled(&mut self) -> &mut Command {
+        self.role = Role::Prefilled;
+        self
     }
 
     /// Runs one task for each of these lines or rows, whatever bytes they have.
@@ -448,7 +461,7 @@ impl Command {
         self
     }
 
-    /// Also keeps the files in a task's folder that match a pattern, such as `*.csv`.
+    /// Of the files in a task's folder, keeps only those that match a pattern, such as `*.csv`.
     pub fn output(&mut self, pattern: impl Into<String>) -> &mut Command {
         self.settings.give("outputs", json!([pattern.into()]));
         self

@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use node::text::{is_url, tidy_path};
+use template::Part;
 
 use crate::error::{Error, Result};
 use crate::remote::Location;
@@ -150,8 +151,9 @@ impl Braces {
             opened.filter_map(|rest| rest.get(..rest.iter().position(|byte| *byte == b'}')?));
         words.any(|word| match self {
             Braces::Text => false,
-            Braces::IndexAndLine => matches!(word, b"index" | b"line"),
-            Braces::AnyWord => !word.is_empty(),
+            Braces::IndexAndLine => Part::readings(&String::from_utf8_lossy(word))
+                .any(|(name, _)| name == "index" || name == "line"),
+            Braces::AnyWord => true,
         })
     }
 

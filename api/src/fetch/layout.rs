@@ -7,16 +7,15 @@ use std::path::{Component, Path, PathBuf};
 
 use client::{JobTasks, OutputAt, TaskFiles, output_path};
 use node::text::{first_few, is_url};
-use proto::description::{PATH_BYTES, PlaceholderValues, RESULT_OUTPUT, substitute};
+use proto::description::{Options, PATH_BYTES, RESULT_OUTPUT};
 use proto::segment::Output;
 use proto::status::OutputKind;
+use template::PlaceholderValues;
 
 use super::writer::Claims;
 use crate::error::{Error, Result};
-use crate::file_rows::has_file_columns;
-
-/// The placeholder for the folder of a file of `--each-file`.
-const DIR: &str = "{dir}";
+use crate::rows::{Columns, has_file_columns};
+use crate::submission::used_columns;
 
 const CHOOSE_ONE: &str = "choose one with OUTPUT=PATH, or take all with a path that ends with /";
 
@@ -34,7 +33,7 @@ pub struct Layout {
 /// The placeholders that the tasks of a job have.
 pub(super) struct Placeholders<'a> {
     pub(super) tasks: &'a JobTasks,
-    columns: Option<Vec<(u32, String)>>,
+    options: Options,
     has_dir: bool,
     current_folder: PathBuf,
 }
@@ -95,7 +94,7 @@ impl Choice {
     }
 
     /// Fails if a task's file lies in another folder than that of the first, as `tmp/b.bam` does beside `final/a.bam`.
-    fn compare(&mut self, chosen: Chosen) -> Result<()> {
+    fn compare(&mut self, chosen: &Chosen) -> Result<()> {
         let first = self.first.get_or_insert_with(|| chosen.clone());
         let is_as_deep = first.name.iter().count() == chosen.name.iter().count();
         if first.name.parent() == chosen.name.parent()
@@ -235,7 +234,9 @@ impl Layout {
         if filled.starts_with(b"/") || parts.contains(&&b".."[..]) {
             return Err(wrong("leads out of its folder"));
         } else if parts.contains(&&b""[..])
-            || parts.last() == Some(&&b"."[..]) && !self.rest.ends_with(b"{dir}/")
+            || parts.last() == Some(&&b"."[..])
+                && !self.rest.ends_with(b"{dir}/")
+                && !self.rest.ends_with(b"//}/")
         {
             let hint = "fill in the row's empty cell, or remove the row, such as one of units";
             return Err(wrong("lacks a name").with_hint(hint));
@@ -272,7 +273,7 @@ impl Layout {
             [] => Ok(None),
             [file] => {
                 let name = name_of(file).to_owned();
-                choice.compare(Chosen { ends_path: path.ends_with(&name), name })?;
+                choice.compare(&Chosen { ends_path: path.ends_with(&name), name })?;
                 Ok(Some(file.clone()))
             }
             ref files => {
@@ -335,49 +336,45 @@ impl<'a> Placeholders<'a> {
     /// Fails if a layout has a placeholder that the tasks lack.
     pub(super) fn of(tasks: &'a JobTasks, layouts: &[Layout]) -> Result<Placeholders<'a>> {
         let texts = layouts.iter().flat_map(|it| it.output.iter().chain([&it.rest]));
-        let texts = Vec::from_iter(texts.map(Vec::as_slice));
+        let texts = Vec::from_iter(texts.map(|text| String::from_utf8_lossy(text)));
+        let opened = texts.iter().flat_map(|text| text.split('{').skip(1));
+        let names = BTreeSet::from_iter(opened.filter_map(|rest| Some(rest.split_once('}')?.0)));
         let header = tasks.header().unwrap_or_default();
-        let has_dir =
-            has_file_columns(header) && !header.iter().any(|name| name.eq_ignore_ascii_case("dir"));
-        // It is made of that column.
-        let sources = Vec::from_iter(has_dir.then_some((DIR, &b"{path}"[..])));
-        let of_columns =
-            Vec::from_iter(texts.iter().filter_map(|text| substitute(text, &sources, usize::MAX)));
-        let columns = tasks.columns_in(&Vec::from_iter(of_columns.iter().map(Vec::as_slice)))?;
-        let places = Placeholders {
-            tasks,
-            columns,
-            has_dir,
-            current_folder: std::env::current_dir().unwrap_or_default(),
-        };
+        let has_dir = names.contains("dir")
+            && has_file_columns(header)
+            && !header.iter().any(|name| name.eq_ignore_ascii_case("dir"));
+        let mut options = Options::default();
+        options.quotes_values = true;
+        options.columns =
+            tasks.header().map(|it| used_columns(&Columns::of(it), &names)).transpose()?;
+        let current_folder = std::env::current_dir().unwrap_or_default();
+        let places = Placeholders { tasks, options, has_dir, current_folder };
         let values = places.values(0, tasks.origins.first().map_or(0, |run| run.start)).values;
-        let known = Vec::from_iter(values.places().into_iter().map(|it| (it.0, &b""[..])));
-        for text in texts {
-            let rest = substitute(text, &known, usize::MAX).unwrap_or_default();
-            let rest = String::from_utf8_lossy(&rest);
-            if let Some((name, _)) = rest.split_once('{').and_then(|it| it.1.split_once('}')) {
-                let columns =
-                    tasks.header().unwrap_or_default().iter().map(|it| format!("{{{it}}}"));
-                let known = BTreeSet::from_iter(columns.chain(known.iter().map(|it| it.0.into())));
-                let known = Vec::from_iter(known).join(" ");
-                return Err(Error::invalid(format!(
-                    "the tasks have no {{{name}}} for the path of their outputs"
-                ))
-                .with_hint(format!("they have {known}")));
-            }
+        if let Some(name) =
+            names.iter().find(|name| values.places_in(format!("{{{name}}}").as_bytes()).is_empty())
+        {
+            let known = BTreeSet::from_iter(
+                header.iter().map(String::as_str).chain(values.iter().map(|it| it.0)),
+            );
+            let known =
+                String::from_iter(known.into_iter().take(30).map(|name| format!(" {{{name}}}")));
+            return Err(Error::invalid(format!(
+                "the tasks have no {{{name}}} for the path of their outputs"
+            ))
+            .with_hint(format!("they have{known}")));
         }
         Ok(places)
     }
 
     pub(super) fn values(&self, task: u64, origin: u64) -> TaskValues {
-        let mut values = self.tasks.values(origin, self.columns.as_deref());
-        values.add("{task}".to_owned(), task.to_string().into_bytes());
+        let mut values = self.tasks.values(origin, &self.options);
+        values.add("task", task.to_string().into_bytes());
         if self.has_dir {
             let path = values.fill(b"{path}", usize::MAX).unwrap_or_default();
             let folder = Path::new(OsStr::from_bytes(&path)).parent().unwrap_or(Path::new(""));
             let folder =
                 folder.strip_prefix(&self.current_folder).unwrap_or(folder).as_os_str().as_bytes();
-            values.add(DIR.to_owned(), if folder.is_empty() { b"." } else { folder }.to_vec());
+            values.add("dir", if folder.is_empty() { b"." } else { folder }.to_vec());
         }
         TaskValues { number: task, values }
     }
@@ -422,7 +419,7 @@ mod tests {
     use super::*;
 
     fn samples(names: &[&str]) -> JobTasks {
-        let list = TaskList::of(Some(vec!["sample".into()]), names.iter()).unwrap();
+        let list = TaskList::of(Some(vec!["sample".into()]), names.iter());
         let origins = std::iter::once(0..names.len() as u64).collect();
         JobTasks { list: Some(Arc::new(list)), array: Default::default(), origins }
     }
@@ -513,8 +510,8 @@ mod tests {
                 ends_path: Path::new(path).ends_with(name),
             };
             let mut choice = Choice::default();
-            choice.compare(chosen(first)).unwrap();
-            assert_eq!(choice.compare(chosen(second)).is_ok(), is_allowed, "{second:?}");
+            choice.compare(&chosen(first)).unwrap();
+            assert_eq!(choice.compare(&chosen(second)).is_ok(), is_allowed, "{second:?}");
         }
     }
 }

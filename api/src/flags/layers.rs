@@ -88,7 +88,10 @@ impl Command {
     fn fill_program(&mut self, layers: &[Submit]) -> Result<()> {
         let words = layers.iter().map(|it| &it.command[..]).find(|it| !it.is_empty());
         let path = layers.iter().find_map(|it| it.script.as_deref());
-        self.set_words(path.map(reading::script).transpose()?, words.unwrap_or_default());
+        self.set_words_and_items(
+            path.map(reading::script).transpose()?,
+            words.unwrap_or_default(),
+        )?;
         if let Some(path) = path.filter(|it| *it != Path::new("-")) {
             self.script_name(path.to_string_lossy());
         }
@@ -111,7 +114,7 @@ impl Command {
             put_below(&mut self.parameters, parameters.collect::<Result<_>>()?);
         }
         match (&self.tasks, &flags.table, &flags.each_line) {
-            _ if self.makes_rows() => {}
+            _ if self.makes_rows() && self.items.is_empty() => {}
             (Tasks::One, Some(path), _) => {
                 self.tasks = Tasks::Table(reading::list("--table", path)?)
             }

@@ -5,9 +5,8 @@ use std::io::{Read, StdinLock};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use client::LinesFrom;
-
 use crate::error::{Error, Result};
+use crate::rows::RowSource;
 
 /// The maximum size of a script that is read into memory.
 const SCRIPT_BYTES: u64 = 16 << 20;
@@ -38,17 +37,17 @@ pub fn script(path: &Path) -> Result<Vec<u8>> {
 }
 
 /// Reads a list that comes from standard input or a pipe. A file is read later.
-pub fn list(flag: &str, path: &Path) -> Result<LinesFrom> {
+pub fn list(flag: &str, path: &Path) -> Result<RowSource> {
     if path == Path::new("-") {
-        return standard_input(flag, LIST_BYTES).map(LinesFrom::Memory);
+        return standard_input(flag, LIST_BYTES).map(RowSource::Memory);
     }
     // Read the pipe of `<(find …)`, which has a writer. A named pipe may have none.
     if ["/dev/fd", "/proc/self/fd", "/dev/stdin"].iter().any(|it| path.starts_with(it)) {
         let file = File::open(path);
         let file = file.map_err(|it| Error::cannot(format!("open {}", path.display()), &it))?;
-        return read_all(file, flag, LIST_BYTES).map(LinesFrom::Memory);
+        return read_all(file, flag, LIST_BYTES).map(RowSource::Memory);
     }
-    Ok(LinesFrom::Local(path.to_owned()))
+    Ok(RowSource::Local(path.to_owned()))
 }
 
 /// Claims standard input, which only one flag may use.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use client::{Code, Notes};
 use proto::flow::{INPUTS_FOLDER, InputKind, InputRule, SearchPath};
-use template::placeholders::{Slot, fill, names, slots};
+use template::placeholders::{fill, names};
+use template::{Part, Slot};
 
 use super::fetch::read_record;
 use super::file::FlowSpec;
@@ -18,8 +19,8 @@ use super::table::{Column, Condition, Join, Role, Table, Wanted};
 use super::{times, unseen};
 use crate::error::{Error, Result};
 use crate::fetch::Record;
-use crate::file_rows::FILE_INPUT;
 use crate::local::home::with_home;
+use crate::rows::FILE_INPUT;
 
 /// The default of `up-to`.
 const PIECES: u32 = 1_000;
@@ -103,8 +104,11 @@ impl Graph {
         let mut used = BTreeSet::from_iter(
             spec.all_outputs().flat_map(|pattern| names(pattern)).map(String::from),
         );
-        for position in 1..spec.words.len() {
-            used.extend(slots(&spec.words, position).iter().map(|slot| slot.name.to_owned()));
+        for Slot { name, .. } in spec.slots(&|_| false) {
+            // The worker takes the part of an input's path, or of a variable.
+            let readings = Part::readings(&name).filter(|(whole, _)| whole.contains(':'));
+            used.extend(readings.map(|(whole, _)| whole.to_owned()));
+            used.insert(name);
         }
         let table = Arc::new(Table::single());
         let mut step = Step {
@@ -164,9 +168,7 @@ impl Graph {
         let path = self.flow.folder.join(with_home(texts[0].as_bytes()));
         let of_job = texts[0].strip_prefix("job:");
         step.base = match (key, of_job) {
-            ("table", None) => {
-                rows::of_sheet(&path, &sheet_columns(step)?, &mut self.notes)?.into()
-            }
+            ("table", None) => rows::of_sheet(&path, &sheet_columns(step)?)?.into(),
             ("each-line", None) => rows::of_lines(&path, &mut self.notes)?.into(),
             ("each-file", None) => rows::of_files(&self.flow.folder, texts)?.into(),
             ("table" | "each-line", Some(_)) => {
@@ -311,7 +313,7 @@ impl Graph {
             }
             None => {
                 for name in names(text).filter(|name| step.base.position(name).is_none()) {
-                    step.table.require(name)?;
+                    step.table.check(name)?;
                 }
                 if let Some(name) = names(text).find(|name| step.late_columns.contains(*name)) {
                     return Err(Error::invalid(format!(
@@ -382,7 +384,7 @@ impl Graph {
         }
         if kind.is_none() {
             for name in names(&reference.pattern).filter(|name| !other.has_column(name)) {
-                step.table.require(name)?;
+                step.table.check(name)?;
             }
         }
         let pattern = Some(reference.pattern.clone()).filter(|_| kind != Some(InputKind::Gate));
@@ -504,36 +506,26 @@ impl Graph {
             }),
         }
         };
-        let is_meant = |slot: &Slot<'_>| {
-            // Snakemake writes `{sample:q}`, and GNU parallel `{file/.}`.
-            let has_suffix = slot.name.split_once([':', '/']).is_some_and(|(name, rest)| {
-                ["q", "", ".", "/"].contains(&rest) && (name == "file" || step.has_column(name))
-            });
-            slot.is_surely_meant() || has_suffix
+        let is_known = |text: &str| {
+            !text.is_empty()
+                && Part::readings(text).any(|(name, _)| !name.is_empty() && check(name).is_ok())
         };
-        for position in 1..spec.words.len() {
-            let located = |error| spec.keys.locate(spec.command_key(), error);
-            let all = slots(&spec.words, position);
-            let is_ambiguous =
-                |slot: &&Slot<'_>| step.has_column(slot.name) && slot.is_name_of_code();
-            if let Some(Slot { name, .. }) = all.iter().find(is_ambiguous) {
-                let text =
-                    format!("{{{name}}} may mean the column, or a name of the code around it");
-                let hint = format!(
-                    "write {{ {name} }} for the code's own; pass the column as an argument"
-                );
-                return Err(located(Error::invalid(text).with_hint(hint)));
+        let located = |error| spec.keys.locate(spec.command_key(), error);
+        for slot in spec.slots(&is_known) {
+            template::command::refuse_ambiguous(&slot).map_err(|it| located(it.into()))?;
+            let name = &slot.name;
+            // Snakemake writes `{sample:q}`.
+            let is_quoted =
+                name.strip_suffix(":q").is_some_and(|it| it == "file" || step.has_column(it));
+            if !slot.is_known && (slot.is_surely_meant() || is_quoted) {
+                check(name).map_err(located)?;
             }
-            for slot in all.into_iter().filter(is_meant) {
-                check(slot.name).map_err(located)?;
-                let mut inner =
-                    self.flow.variables.get(slot.name).into_iter().flat_map(|text| names(text));
-                if let Some(name) = inner.find(|name| step.has_column(name)) {
-                    let text = format!("{{{name}}} is not filled inside {{{}}}", slot.name);
-                    return Err(located(
-                        Error::invalid(text).with_hint("put it into the command itself"),
-                    ));
-                }
+            let mut inner = self.flow.variables.get(name).into_iter().flat_map(|text| names(text));
+            if let Some(inner) = inner.find(|name| step.has_column(name)) {
+                let text = format!("{{{inner}}} is not filled inside {{{name}}}");
+                return Err(located(
+                    Error::invalid(text).with_hint("put it into the command itself"),
+                ));
             }
         }
         if let Some(form) = unseen::placeholder_of_run(step) {
@@ -583,17 +575,10 @@ fn split_input(text: &str) -> (&str, &str) {
 }
 
 /// Returns the names that a step's own sheet must have.
-fn sheet_columns(step: &Step) -> Result<BTreeSet<String>> {
-    let StepSpec { keys, words, .. } = &step.spec;
+fn sheet_columns(step: &Step) -> Result<Vec<String>> {
+    let keys = &step.spec.keys;
     let mut wanted = BTreeSet::from_iter(keys.list("group-by")?);
-    for position in 1..words.len() {
-        wanted.extend(
-            slots(words, position)
-                .iter()
-                .filter(|slot| slot.is_surely_meant())
-                .map(|slot| slot.name.to_owned()),
-        );
-    }
+    wanted.extend(crate::rows::wanted_names(&step.spec.byte_words(), step.spec.all_outputs()));
     for text in keys.list("input")?.iter().chain(&keys.list("get")?) {
         // The pattern of a `job:` input may have the columns of the other step.
         let own =
@@ -604,7 +589,7 @@ fn sheet_columns(step: &Step) -> Result<BTreeSet<String>> {
     wanted.retain(|name| {
         !name.contains(':') && !parameters.iter().any(|text| text.starts_with(&format!("{name}=")))
     });
-    Ok(wanted)
+    Ok(wanted.into_iter().collect())
 }
 
 /// Reads `COLUMN` or `COLUMN=TEXT`.
@@ -629,7 +614,7 @@ fn read_get(step: &Step, text: &str) -> Result<Get> {
         ));
     }
     for name in names(text).filter(|name| !step.has_column(name)) {
-        step.table.require(name)?;
+        step.table.check(name)?;
     }
     let is_path = ["/", "./", "../"].iter().any(|start| text.starts_with(start));
     let file_name = text.rsplit('/').next().unwrap_or_default();

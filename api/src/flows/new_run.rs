@@ -153,7 +153,7 @@ impl<'a> NewRun<'a> {
         let is_last = self.jobs.keys().last() == Some(&position);
         Ok(StepJob {
             job,
-            rows: TaskList::of(None, rows.iter().map(line))?,
+            rows: TaskList::of(None, rows.iter().map(line)),
             reused,
             plan,
             files: self.client.put_folder(&folder.map_err(ClientError::from)?)?,

@@ -9,6 +9,7 @@ use super::graph::{Graph, ROWS_INPUT};
 use super::step::{InputSource, Step, StepInput, StepSource};
 use super::table::{Column, Role, Table, Wanted, folder_name};
 use crate::error::{Error, Result};
+use crate::rows::NOT_AVAILABLE;
 
 /// A task of the new run.
 #[derive(Clone, Copy, Debug)]
@@ -211,9 +212,11 @@ impl<'a> Parts<'a> {
                 return Err(Error::invalid("its cell is empty")
                     .with_hint("fill it in, or write optional-input"));
             }
-            // A cell that is a whole path says with its emptiness that there is no file.
+            // A cell that is a whole path says with its emptiness, or with NA, that there is no file.
             let is_cell = names(text).any(|name| text == format!("{{{name}}}"));
-            let files = (wish.find_file)(&fill(text, value), is_optional && !is_cell)?;
+            let path = fill(text, value);
+            let files =
+                (wish.find_file)(&path, is_optional && (!is_cell || path == NOT_AVAILABLE))?;
             // The file of a skipped row is left out. A task with one row learns of that from its first input.
             let needs_gate = if step.groups.is_some() { !is_shared } else { !step.spec.is_on };
             let task = if needs_gate { self.gate_of(step, member) } else { None };
@@ -261,7 +264,7 @@ impl<'a> Parts<'a> {
         let names_row = conditions().any(|(condition, _)| match &condition.wanted {
             Wanted::Text(text) => names(text)
                 .filter_map(|name| step.table.value(row, name))
-                .any(|cell| !cell.trim().is_empty()),
+                .any(|cell| !cell.trim().is_empty() && cell != NOT_AVAILABLE),
             Wanted::Same(_) => false,
         });
         if rows.is_empty() && (names_row || !wish.asked.rule.is_optional) {

@@ -3,58 +3,51 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use client::{Code, Notes};
+use client::{Code, Notes, TaskList};
 use template::placeholders::{self, Values};
 
 use super::spec::tidy;
 use super::table::{Cell, Column, Role, Table};
-use crate::command::Command;
 use crate::error::{Error, Result};
-use crate::file_rows::FILE_COLUMNS;
 use crate::local::home::with_home;
+use crate::rows::{FILE_COLUMNS, RowSource, list, matching_files, read_table};
 
 fn key_column(name: &str, origin: &str) -> Column {
     Column { name: name.to_owned(), origin: origin.to_owned(), role: Role::Key }
 }
 
 /// Reads a sheet by the rules of `--table`. `used` are the columns that the step names, which show its header.
-pub(super) fn of_sheet(path: &Path, used: &BTreeSet<String>, notes: &mut Notes) -> Result<Table> {
-    let words = used.iter().filter(|name| !["index", "line", "task"].contains(&name.as_str()));
-    let mut command = Command::new("true");
-    command.args(words.map(|name| format!("{{{name}}}"))).table(path);
-    read(&command, path, notes)
+pub(super) fn of_sheet(path: &Path, used: &[String]) -> Result<Table> {
+    table_of(&read_table(RowSource::Local(path.into()), used)?, path)
 }
 
 pub(super) fn of_lines(path: &Path, notes: &mut Notes) -> Result<Table> {
-    read(Command::new("true").arg("{line}").each_line(path), path, notes)
+    let (lines, remarks) = list::read_into_memory(RowSource::Local(path.into()))?;
+    notes.push(Code::ListText, remarks);
+    table_of(&lines, path)
 }
 
-fn read(command: &Command, path: &Path, notes: &mut Notes) -> Result<Table> {
+fn table_of(list: &TaskList, path: &Path) -> Result<Table> {
     let origin = tidy(&path.to_string_lossy());
-    let checked = command.check()?;
-    let about_list = checked.notes.coded().filter(|(code, _)| *code == Code::ListText);
-    notes.push(Code::ListText, about_list.map(|(_, text)| text.to_owned()));
-    let tasks = checked.draft.tasks()?;
+    if list.count() == 0 {
+        return Err(Error::invalid(format!("{origin} is empty: there would be no task")));
+    }
     let mut rows = Vec::new();
-    for (index, line) in tasks.iter() {
-        let line = str::from_utf8(line.unwrap_or_default()).map_err(|_| {
+    for (index, line) in list.lines().enumerate() {
+        let line = str::from_utf8(line).map_err(|_| {
             Error::invalid(format!("row {} of {origin} is not UTF-8", index + 1))
                 .with_hint("save the file as UTF-8")
         })?;
         rows.push(Vec::from_iter(line.split('\0').map(Cell::from)));
     }
-    let mut header = tasks.header().map_or(vec!["line".to_owned()], <[String]>::to_vec);
-    header.truncate(rows[0].len());
+    let header = list.header.clone().unwrap_or_else(|| vec!["line".to_owned()]);
+    let mut counts = BTreeMap::<&str, usize>::new();
+    let names = Vec::from_iter(header.iter().map(|name| name.trim_start_matches(['#', ' '])));
+    names.iter().for_each(|name| *counts.entry(name).or_default() += 1);
+    // Nothing can use a name that two columns have.
     let columns =
-        header.iter().map(|name| key_column(name.trim_start_matches(['#', ' ']), &origin));
+        names.iter().map(|name| key_column(if counts[name] == 1 { name } else { "" }, &origin));
     let table = Table { columns: columns.collect(), rows };
-    let mut names = BTreeSet::new();
-    if let Some(column) =
-        table.columns.iter().find(|column| !column.name.is_empty() && !names.insert(&column.name))
-    {
-        return Err(Error::invalid(format!("two columns of {origin} are named {}", column.name))
-            .with_hint("rename one"));
-    }
     let all = Vec::from_iter(0..table.columns.len());
     if let Some(equal) = table.rows_by(&all).into_values().find(|rows| rows.len() > 1) {
         return Err(Error::invalid(format!(
@@ -81,12 +74,12 @@ pub(super) fn of_files(folder: &Path, patterns: &[String]) -> Result<Table> {
         let pattern = with_home(pattern.as_bytes()).display().to_string();
         let mut loose = placeholders::fill(&pattern, |_| Some("?*".into()));
         if !loose.starts_with('/') {
-            loose = Path::new(&glob::Pattern::escape(&folder.to_string_lossy()))
+            loose = Path::new(&template::pattern::escape(folder.as_os_str().as_encoded_bytes()))
                 .join(loose)
                 .display()
                 .to_string();
         }
-        for file in crate::submission::matching_files(&loose)? {
+        for file in matching_files(&loose)? {
             let from_folder = tidy(&folder.to_string_lossy());
             let inside = file
                 .strip_prefix(from_folder)

@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use proto::description::input_placeholder;
 use template::placeholders::Values;
 use toml::{Table, Value};
 
 use super::keys;
-use crate::command::{Command, Start};
+use crate::command::{Command, Role, Start};
 use crate::error::{Error, Result};
-use crate::file_rows::FILE_INPUT;
 use crate::flags::Submit;
 use crate::flags::file::{scalar, words};
 use crate::front_end::FrontEnd;
+use crate::rows::with_path_of_file;
 
 /// The names of a flow and a step must fit into that of a job.
 const NAME_BYTES: usize = 50;
@@ -192,6 +191,15 @@ impl StepSpec {
         ["shell", "command"].into_iter().find(|key| self.keys.has(key)).unwrap_or("script")
     }
 
+    /// Returns the texts in braces in its arguments.
+    pub(super) fn slots(&self, is_known: &dyn Fn(&str) -> bool) -> Vec<template::Slot> {
+        template::command::slots(&self.byte_words(), is_known)
+    }
+
+    pub(super) fn byte_words(&self) -> Vec<Vec<u8>> {
+        self.words.iter().map(|word| word.clone().into_bytes()).collect()
+    }
+
     pub(super) fn all_outputs(&self) -> impl Iterator<Item = &String> {
         self.outputs.iter().chain(&self.optional_outputs)
     }
@@ -222,7 +230,8 @@ impl StepSpec {
         }
         table.insert("command".into(), words.into());
         table.insert("output".into(), Vec::from_iter(self.all_outputs().cloned()).into());
-        let mut command = Command { front_end: FrontEnd::Flags, ..Command::default() };
+        let mut command =
+            Command { front_end: FrontEnd::Flags, role: Role::Step, ..Command::default() };
         flags_of(&table)
             .and_then(|flags| command.fill(vec![flags]))
             .map_err(|error| self.keys.locate(self.command_key(), error))?;
@@ -270,9 +279,7 @@ fn words_of(keys: &Keys) -> Result<Vec<String>> {
     }
     if keys.has("each-file") {
         for word in &mut words {
-            *word = template::placeholders::fill(word, |name| {
-                (name == FILE_INPUT).then(|| input_placeholder(name))
-            });
+            *word = String::from_utf8_lossy(&with_path_of_file(word.as_bytes())).into_owned();
         }
     }
     Ok(words)

@@ -79,11 +79,19 @@ impl Step {
 
     /// Returns the value of a column, unless only the workers will know it.
     pub(super) fn value(&self, row: usize, name: &str) -> Option<String> {
-        self.table.value(row, name).filter(|_| !self.late_columns.contains(name))
+        if self.is_late(name) { None } else { self.table.value(row, name) }
+    }
+
+    /// Returns true if only a task knows the value of a placeholder.
+    fn is_late(&self, placeholder: &str) -> bool {
+        let column =
+            self.table.find(placeholder).map(|(position, _)| &self.table.columns[position].name);
+        self.late_columns.contains(placeholder)
+            || column.is_some_and(|it| self.late_columns.contains(it))
     }
 
     pub(super) fn has_column(&self, name: &str) -> bool {
-        self.late_columns.contains(name) || self.table.position(name).is_some()
+        self.late_columns.contains(name) || self.table.find(name).is_some() && !self.is_late(name)
     }
 
     pub(super) fn step_sources(&self) -> impl Iterator<Item = &StepSource> {

@@ -127,7 +127,7 @@ impl CheckedFlow {
     /// Returns the largest number of CPUs that a step asks for, in thousandths.
     #[must_use]
     pub fn most_cpu_milli(&self) -> u32 {
-        let all = self.templates.values().map(|template| template.draft.settings().cpu_milli);
+        let all = self.templates.values().map(|template| template.job.settings.cpu_milli);
         all.filter(|milli| *milli != ALL_CPUS).max().unwrap_or(0)
     }
 
@@ -166,7 +166,7 @@ impl CheckedFlow {
                         self.templates.iter().zip(&steps).filter(|(_, step)| step.reused > 0)
                     {
                         let shared = self.files.shared_by(&self.graph.steps[*position]);
-                        let caveat = template.draft.caveat_with(&shared);
+                        let caveat = template.job.caveat(&shared);
                         caveat.inspect(|text| watcher.note(Code::NotCompared, text));
                     }
                     return Ok((FlowRun::last_of(cluster, &self.project, history)?, steps));
@@ -260,7 +260,7 @@ impl CheckedFlow {
         history.cancel(client, &kept.collect())?;
         for ((position, job), prepared) in run.jobs.iter().zip(prepared) {
             client.submit_step(prepared, round)?;
-            let mut labels = self.templates[position].draft.labels().clone();
+            let mut labels = self.templates[position].job.labels.clone();
             let table = &self.graph.steps[*position].table;
             labels.header = table
                 .positions(Role::Key)

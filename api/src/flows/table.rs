@@ -6,6 +6,8 @@ use std::sync::Arc;
 use proto::digest::Digest;
 use proto::status::BlockKind;
 
+use template::Part;
+
 use crate::error::{Error, Result};
 
 /// The most rows of a step. They are made in memory, and its plan must fit into that of a worker.
@@ -88,7 +90,19 @@ impl Table {
     }
 
     pub(super) fn value(&self, row: usize, name: &str) -> Option<String> {
-        Some(self.rows[row][self.position(name)?].to_string())
+        let (position, part) = self.find(name)?;
+        Some(String::from_utf8_lossy(part.of(self.rows[row][position].as_bytes())).into_owned())
+    }
+
+    /// Returns the column of a placeholder, and the part that it takes.
+    pub(super) fn find(&self, placeholder: &str) -> Option<(usize, Part)> {
+        let mut readings = Part::readings(placeholder).filter(|(name, _)| !name.is_empty());
+        readings.find_map(|(name, part)| Some((self.position(name)?, part)))
+    }
+
+    /// Fails unless a placeholder has a column.
+    pub(super) fn check(&self, placeholder: &str) -> Result<()> {
+        if self.find(placeholder).is_some() { Ok(()) } else { self.require(placeholder).map(drop) }
     }
 
     pub(super) fn fill(&self, row: usize, text: &str) -> String {

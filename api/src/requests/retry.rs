@@ -4,12 +4,12 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use client::{DraftProgram, Repair};
 use uuid::Uuid;
 
 use crate::error::Result;
 use crate::front_end::{FrontEnd, local_file};
 use crate::options::Limits;
+use crate::submission::{ProgramFrom, Repair};
 use crate::view::{Cause, TaskState};
 
 /// The tasks that [`Job::retry`](crate::Job::retry) runs again, and the settings that it changes.
@@ -121,8 +121,8 @@ impl Retry {
         let path = program.as_ref();
         let bytes = program.as_ref().as_os_str().as_bytes();
         match path.is_relative() && bytes.contains(&b'/') {
-            true => self.command(DraftProgram::Local(path.to_owned()), args),
-            false => self.command(DraftProgram::Installed(bytes.to_vec()), args),
+            true => self.command(ProgramFrom::Local(path.to_owned()), args),
+            false => self.command(ProgramFrom::Installed(bytes.to_vec()), args),
         }
     }
 
@@ -132,12 +132,12 @@ impl Retry {
         script: impl Into<Vec<u8>>,
         args: impl IntoIterator<Item: AsRef<OsStr>>,
     ) -> &mut Retry {
-        self.command(DraftProgram::Script(script.into()), args)
+        self.command(ProgramFrom::Script(script.into()), args)
     }
 
     fn command(
         &mut self,
-        program: DraftProgram,
+        program: ProgramFrom,
         args: impl IntoIterator<Item: AsRef<OsStr>>,
     ) -> &mut Retry {
         let arguments = args.into_iter().map(|it| it.as_ref().as_bytes().to_vec());
@@ -190,7 +190,7 @@ impl Retry {
     /// Finds the mistakes that need no cluster.
     pub(crate) fn check(&self) -> Result<()> {
         match (self.front_end, &self.repair.command, &self.repair.workdir) {
-            (FrontEnd::Http, Some((DraftProgram::Local(_), _)), _) => Err(local_file("command")),
+            (FrontEnd::Http, Some((ProgramFrom::Local(_), _)), _) => Err(local_file("command")),
             (FrontEnd::Http, _, Some(_)) => Err(local_file("workdir")),
             _ => self.limits.settings.check(),
         }
@@ -198,7 +198,7 @@ impl Retry {
 
     /// Returns a note if a repaired script has `#REMUDA` lines.
     pub(crate) fn note_of_directives(&self) -> Option<String> {
-        let Some((DraftProgram::Script(script), _)) = &self.repair.command else { return None };
+        let Some((ProgramFrom::Script(script), _)) = &self.repair.command else { return None };
         crate::flags::has_directives(script).then(|| {
             "a retry keeps the job's options, and reads no #REMUDA line: give it those that change".into()
         })

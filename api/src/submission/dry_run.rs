@@ -2,6 +2,7 @@
 
 use client::{Code, InputFrom, Notes, ReusePlan};
 
+use super::inputs::{JobInput, Origin};
 use super::plan::CheckedCommand;
 use super::resolve::Connect;
 use super::send::SentSteps;
@@ -22,17 +23,29 @@ pub(super) fn describe(
     let mut plans = Vec::new();
     for command in commands {
         plans.push(command.plan_in_flow(names)?);
-        if command
-            .draft
-            .draft()
-            .inputs
-            .iter()
-            .any(|input| !matches!(input.from, InputFrom::Local(_)))
-        {
-            connect()?.client().look_up_inputs(&command.draft)?;
+        for input in &command.job.inputs {
+            look_up(input, connect)?;
         }
     }
     Ok(plans)
+}
+
+/// Fails if an input that is to come from the cluster does not exist there.
+fn look_up(input: &JobInput, connect: Connect<'_>) -> Result<()> {
+    let found = match &input.origin {
+        Origin::Files(InputFrom::Name { name, path }) => {
+            let cluster = connect()?;
+            cluster.client().resolve(cluster.client().name(name)?.pointer, path)?
+        }
+        Origin::Files(InputFrom::File { file, path }) => {
+            connect()?.client().resolve_file(*file, path)?
+        }
+        _ => return Ok(()),
+    };
+    if !input.entry.is_empty() && !matches!(found, client::Resolved::Folder(_)) {
+        return Err(client::ClientError::NoEntry { path: input.entry.clone() }.into());
+    }
+    Ok(())
 }
 
 /// Adds to each description which tasks would run.
@@ -81,7 +94,7 @@ fn plan_reuse(commands: &[&CheckedCommand], plans: &mut [Plan], cluster: &Cluste
                 if let Some(unit) = &stored.reuse {
                     reuse = stored.client.plan_reuse(&stored.submission, unit, &steps.results)?;
                 }
-                notes = cluster.notes_of_reuse(&reuse, &command.draft);
+                notes = cluster.notes_of_reuse(&reuse, &command.job);
                 let counts = reuse.run_counts(plan.tasks).into_iter();
                 plan.tasks_to_run =
                     Some(counts.map(|(reason, count)| (reason.name().to_owned(), count)).collect());

@@ -36,7 +36,7 @@ impl Flow {
         for command in commands {
             let earlier = waiting
                 .iter()
-                .map(|step| EarlierStep { draft: &step.draft, list: step.list.as_deref() });
+                .map(|step| EarlierStep { job: &step.job, list: step.list.as_deref() });
             let resolver =
                 Resolver { names: &names, earlier: earlier.collect(), connect: Some(connect) };
             let resolved = resolver.resolve(command)?;

@@ -4,33 +4,29 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use client::{DraftInput, InputFrom};
+use client::InputFrom;
 use node::text::tidy_path;
-use proto::ids::FileId;
+use proto::description::WORKDIR_INPUT;
 
 use crate::command::{Braces, Input, check_task};
 use crate::error::{Error, Result};
+use crate::local::files::open_file;
 use crate::remote::{ImageSource, Import, Location};
 use crate::requests::source::{Root, Source};
 
-pub(super) enum Drafted {
-    /// The client can store it, or find it.
-    Ready(DraftInput),
-    Pending(PendingInput),
-    /// It is among the job's dependencies.
-    Results,
-}
-
-/// An input that joins the draft once it is stored.
+/// A file or folder that tasks read under `$REMUDA_INPUTS`, unless it is among the outputs of a job.
 #[derive(Clone, Debug)]
-pub(crate) struct PendingInput {
+pub(crate) struct JobInput {
     pub(crate) name: String,
+    /// For a folder of which each task sees a different entry, the path of that entry. Empty otherwise.
     pub(crate) entry: String,
-    pub(crate) source: PendingSource,
+    pub(crate) origin: Origin,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum PendingSource {
+pub(crate) enum Origin {
+    /// The client can store them, or find them. The others become a stored file first.
+    Files(InputFrom),
     Import(Box<Import>),
     Rows(RowInput),
 }
@@ -55,14 +51,35 @@ pub(crate) enum Cell {
     Stored(Box<Source>),
 }
 
-impl PendingInput {
-    pub(super) fn of_import(name: &str, import: Import, entry: String) -> PendingInput {
-        PendingInput { name: name.to_owned(), entry, source: PendingSource::Import(import.into()) }
+impl JobInput {
+    pub(super) fn whole(name: &str, origin: Origin) -> JobInput {
+        JobInput { name: name.to_owned(), entry: String::new(), origin }
     }
 
-    pub(super) fn stored_as(&self, file: FileId) -> DraftInput {
-        let from = InputFrom::File { file, path: Vec::new() };
-        DraftInput { name: self.name.clone(), from, entry: self.entry.clone() }
+    pub(super) fn local_path(&self) -> Option<&Path> {
+        if let Origin::Files(InputFrom::Local(path)) = &self.origin { Some(path) } else { None }
+    }
+
+    pub(super) fn local_workdir(&self) -> Option<&Path> {
+        if self.name == WORKDIR_INPUT { self.local_path() } else { None }
+    }
+
+    /// Fails if a local file or folder cannot be read.
+    pub(super) fn check_local(&self) -> Result<()> {
+        let Some(path) = self.local_path() else { return Ok(()) };
+        let readable = if path.is_dir() {
+            std::fs::read_dir(path)
+                .map(drop)
+                .map_err(|error| Error::unreadable("input", path, &error))
+        } else {
+            open_file("input", path).map(drop)
+        };
+        let hint = "for data on the cluster, write name:N or file:UUID; list it with: remuda ls";
+        readable.map_err(|error| error.with_hint_if_unreadable(hint))?;
+        if !self.entry.is_empty() && !path.is_dir() {
+            return Err(Error::invalid(format!("the input {} is not a folder", path.display())));
+        }
+        Ok(())
     }
 }
 
@@ -77,7 +94,8 @@ pub(super) fn path_as_text(name: &str, path: &[u8]) -> Result<String> {
 }
 
 impl Input {
-    pub(super) fn draft(&self, name: &str, braces: Braces) -> Result<Drafted> {
+    /// Returns `None` for the outputs of a job, which are among the dependencies.
+    pub(super) fn plan(&self, name: &str, braces: Braces) -> Result<Option<JobInput>> {
         let name = tidy_name(name);
         if self.is_named_by_rows(braces) {
             let rows = RowInput {
@@ -85,13 +103,16 @@ impl Input {
                 template: self.path().to_vec(),
                 ..RowInput::default()
             };
-            let source = PendingSource::Rows(rows);
-            return Ok(Drafted::Pending(PendingInput { name, entry: "{index}".into(), source }));
+            return Ok(Some(JobInput {
+                name,
+                entry: "{index}".into(),
+                origin: Origin::Rows(rows),
+            }));
         }
         let ready = |from, entry: &[u8]| {
-            Ok(Drafted::Ready(DraftInput {
+            Ok(Some(JobInput {
                 name: name.clone(),
-                from,
+                origin: Origin::Files(from),
                 entry: path_as_text(&name, entry)?,
             }))
         };
@@ -108,17 +129,22 @@ impl Input {
             Input::Url(url) => {
                 let (shared, entry) = braces.split_url(url);
                 let import = Import::Data(Location::parse(shared)?);
-                Ok(Drafted::Pending(PendingInput::of_import(&name, import, tidy_name(entry))))
+                Ok(Some(JobInput {
+                    name,
+                    entry: tidy_name(entry),
+                    origin: Origin::Import(import.into()),
+                }))
             }
-            Input::Job { job, path } => check_task(job, path).map(|()| Drafted::Results),
+            Input::Job { job, path } => check_task(job, path).map(|()| None),
             Input::Stored(source) => {
                 let path = if is_per_task { Vec::new() } else { source.rooted_path() };
                 let entry = if is_per_task { self.path() } else { b"" };
                 match &source.root {
                     Root::Name(name) => ready(InputFrom::Name { name: name.clone(), path }, entry),
                     Root::File(file) => ready(InputFrom::File { file: *file, path }, entry),
-                    Root::Job(job) => check_task(job, &path_as_text(&name, self.path())?)
-                        .map(|()| Drafted::Results),
+                    Root::Job(job) => {
+                        check_task(job, &path_as_text(&name, self.path())?).map(|()| None)
+                    }
                 }
             }
         }
@@ -170,14 +196,13 @@ mod tests {
             (name("b"), Some(("n/b", ""))),
             (Source::job(uuid::Uuid::max()).join("out").into(), None),
         ] {
-            let found = input.draft("a", Braces::IndexAndLine).ok().map(|it| match it {
-                Drafted::Ready(DraftInput { from: InputFrom::Local(path), entry, .. }) => {
-                    (path.display().to_string(), entry)
+            let planned = input.plan("a", Braces::IndexAndLine).ok().flatten();
+            let found = planned.map(|JobInput { origin, entry, .. }| match origin {
+                Origin::Files(InputFrom::Local(path)) => (path.display().to_string(), entry),
+                Origin::Files(InputFrom::Name { name, path }) => {
+                    (name + &String::from_utf8_lossy(&path), entry)
                 }
-                Drafted::Ready(DraftInput {
-                    from: InputFrom::Name { name, path }, entry, ..
-                }) => (name + &String::from_utf8_lossy(&path), entry),
-                Drafted::Pending(PendingInput { entry, .. }) => ("the rows".into(), entry),
+                Origin::Rows(_) => ("the rows".into(), entry),
                 _ => panic!("{input:?}"),
             });
             assert_eq!(found.as_ref().map(|it| (&*it.0, &*it.1)), wanted, "{input:?}");

@@ -1,20 +1,21 @@
 //! Warns about job settings that are valid but probably unintended.
 
 use std::ffi::OsStr;
-use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use client::{CheckedDraft, Code, Notes, Tasks};
+use client::{Code, Notes};
 use node::display::format_bytes;
 use proto::description::{PATH_BYTES, WORKDIR_INPUT, input_placeholder};
+use template::shell::{Reader, reader_of};
 
+use super::job_plan::JobPlan;
 use crate::command::Input;
 use crate::command::{self, Command, Program, Start};
 use crate::error::Result;
-use crate::file_rows::{FILE_INPUT, has_file_columns};
 use crate::flags::start_of;
 use crate::front_end::FrontEnd;
+use crate::rows::FILE_INPUT;
 
 /// A `--workdir` larger than this gets a note about its size.
 const LARGE_BYTES: u64 = 1 << 30;
@@ -48,9 +49,7 @@ impl Command {
         let has_script = !matches!(self.program, Program::Path(_))
             || self.local_program().is_some()
             || self.start != Start::Scratch;
-        let text = if words.iter().any(|word| word == ":::") && !has("parallel") && !has("remuda") {
-            "::: is an ordinary argument here; `remuda run COMMAND ::: ITEMS` runs a task for each item"
-        } else if has_files && uses_file && matches!(self.start, Start::InPlace(_)) {
+        let text = if has_files && uses_file && matches!(self.start, Start::InPlace(_)) {
             "{file} is a stored copy, also with --in-place, and {path} is the file itself; `remuda run` copies nothing"
         } else if has_files && !has_script && !has("{") && !has("REMUDA_") {
             "the command lacks {file}, so no task gets its file as an argument; `remuda run` would append it"
@@ -61,26 +60,11 @@ impl Command {
     }
 
     /// Adds the notes that need no cluster.
-    pub(super) fn add_notes(&self, draft: &CheckedDraft, notes: &mut Notes) -> Result<()> {
+    pub(super) fn add_notes(&self, job: &JobPlan, notes: &mut Notes) -> Result<()> {
         let program =
             if let Program::Path(path) = &self.program { Some(path.as_os_str()) } else { None };
         let words = program.into_iter().chain(self.arguments.iter().map(AsRef::as_ref));
         let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
-        let has_lines = matches!(draft.draft().tasks, Tasks::EachLine(_));
-        if !has_lines && words.iter().any(|word| word.contains("{line}")) {
-            notes.push(
-                Code::UnfilledPlaceholder,
-                ["{line} is not replaced: that needs --each-line FILE".into()],
-            );
-        }
-        let code = program_text(&words).filter(|_| program.is_some());
-        if let Some((language, code)) = code {
-            let is_single = matches!(self.tasks, command::Tasks::One);
-            notes.push(Code::PlaceholderInCode, about_code(language, code, is_single, draft)?);
-        }
-        if has_lines && code.is_none_or(|(language, _)| language == "sh") {
-            notes.push(Code::HabitOfRun, about_parallel(&words.join(" "), draft));
-        }
         notes.push(Code::HabitOfRun, self.about_habits(&words));
         if self.front_end != FrontEnd::Flags && !self.layouts.is_empty() {
             let text =
@@ -91,25 +75,30 @@ impl Command {
         if self.front_end == FrontEnd::Http || self.is_transfer {
             return Ok(());
         }
-        notes.push(Code::MissingEntry, missing_entries(draft)?);
+        notes.push(Code::MissingEntry, missing_entries(job)?);
         let arguments = words.iter().skip(usize::from(program.is_some())).map(String::as_str);
-        let shell_code = code.iter().filter(|(language, _)| *language == "sh");
-        let first_line = draft.first_line().filter(|_| words.iter().any(|word| word == "{line}"));
+        let all = job.work.runtime().words();
+        let scripts = (1..all.len()).filter(|position| {
+            matches!(reader_of(&all[*position], &all[..*position]), Some(Reader::Shell))
+        });
+        let scripts =
+            Vec::from_iter(scripts.map(|position| String::from_utf8_lossy(&all[position])));
+        let passes_line = words.iter().any(|word| word == "{line}" || word.contains("{}"));
+        let first_line = if passes_line { job.first_value() } else { None };
         let first_line = first_line.map(|line| String::from_utf8_lossy(&line).into_owned());
         let mut paths = arguments
-            .chain(shell_code.flat_map(|(_, code)| read_words(code)))
+            .chain(scripts.iter().flat_map(|code| read_words(code)))
             .chain(first_line.as_deref());
         let workdir = if let Start::CopyOf(folder) = &self.start { Some(&**folder) } else { None };
         if !matches!(self.start, Start::InPlace(_)) {
             notes.push(
                 Code::UnseenFile,
-                paths.find_map(|path| about_path(path, workdir, self, draft)),
+                paths.find_map(|path| about_path(path, workdir, self, job)),
             );
         }
         notes.push(Code::ScriptText, about_line_ends(&words, workdir));
-        notes.push(Code::LargeWorkdir, about_workdir(draft)?);
-        if matches!(self.conda, Some(Input::Local(_)))
-            && draft.settings().resources.contains_key("gpu")
+        notes.push(Code::LargeWorkdir, about_workdir(job)?);
+        if matches!(self.conda, Some(Input::Local(_))) && job.settings.resources.contains_key("gpu")
         {
             notes.push(Code::Cuda, crate::remote::cuda_note());
         }
@@ -118,13 +107,13 @@ impl Command {
 }
 
 /// Names the first task whose entry a local folder lacks, among the first 100,000.
-fn missing_entries(draft: &CheckedDraft) -> Result<Vec<String>> {
+fn missing_entries(job: &JobPlan) -> Result<Vec<String>> {
     let mut notes = Vec::new();
-    for input in draft.draft().inputs.iter().filter(|input| !input.entry.is_empty()) {
-        let client::InputFrom::Local(folder) = &input.from else { continue };
-        let tasks = draft.tasks()?;
-        let columns = draft.options().columns.as_deref();
-        let entry = |origin| tasks.values(origin, columns).fill(input.entry.as_bytes(), PATH_BYTES);
+    for input in job.inputs.iter().filter(|input| !input.entry.is_empty()) {
+        let Some(folder) = input.local_path() else { continue };
+        let tasks = job.tasks()?;
+        let entry =
+            |origin| tasks.values(origin, &job.options).fill(input.entry.as_bytes(), PATH_BYTES);
         let entries = tasks.origins.iter().cloned().flatten().take(100_000).map(entry);
         let mut entries = entries
             .map(|entry| Path::new(OsStr::from_bytes(&entry.unwrap_or_default())).to_owned())
@@ -157,120 +146,16 @@ fn about_line_ends(words: &[String], workdir: Option<&Path>) -> Option<String> {
     })
 }
 
-fn about_workdir(draft: &CheckedDraft) -> Result<Option<String>> {
-    let Some(at) = draft.draft().inputs.iter().position(|input| input.name == WORKDIR_INPUT) else {
+fn about_workdir(job: &JobPlan) -> Result<Option<String>> {
+    let Some(at) = job.inputs.iter().position(|input| input.name == WORKDIR_INPUT) else {
         return Ok(None);
     };
-    Ok(draft.survey()?.inputs[at].filter(|size| size.bytes > LARGE_BYTES).map(|size| {
+    Ok(job.sizes()?.0.inputs[at].filter(|size| size.bytes > LARGE_BYTES).map(|size| {
         format!(
             "the folder of --workdir has {}, and a worker without EROFS copies it for each task: move large files out and pass them with --input",
             format_bytes(size.bytes)
         )
     }))
-}
-
-/// Warns of the placeholders of GNU parallel, unless the command has a program that knows them.
-fn about_parallel(command: &str, draft: &CheckedDraft) -> Option<String> {
-    let mut words = command.split(|letter: char| !letter.is_alphanumeric());
-    let is_known = words.any(|word| ["parallel", "xargs", "find", "fd", "jq"].contains(&word));
-    let found = ["{}", "{.}", "{/}", "{//}", "{/.}", "{#}"]
-        .into_iter()
-        .filter(|placeholder| command.contains(placeholder));
-    let found = found.collect::<Vec<_>>().join(" and ");
-    (!found.is_empty() && !is_known).then(|| {
-        let own = match has_file_columns(&draft.labels().header) {
-            true => "the file is {file}, and its names are {name} and {stem}",
-            false => "the line is {line}, and its number {index}",
-        };
-        format!("unlike `remuda run`, submit does not replace {found}: {own}")
-    })
-}
-
-/// Returns the language and the code of a command such as `sh -c CODE`.
-fn program_text(words: &[String]) -> Option<(&'static str, &str)> {
-    words.iter().enumerate().find_map(|(at, word)| {
-        let name = word
-            .rsplit('/')
-            .next()?
-            .trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
-        let (language, letter) = match name {
-            _ if template::shell::is_shell(name) => ("sh", 'c'),
-            "python" | "pypy" => ("python", 'c'),
-            "perl" | "ruby" | "node" | "Rscript" | "julia" => ("other", 'e'),
-            _ => return None,
-        };
-        let rest = &words[at + 1..];
-        let flag = rest.iter().position(|word| {
-            word.starts_with('-')
-                && !word.starts_with("--")
-                && word.to_lowercase().ends_with(letter)
-        })?;
-        Some((language, rest.get(flag + 1)?.as_str()))
-    })
-}
-
-fn about_code(
-    language: &str,
-    code: &str,
-    is_single: bool,
-    draft: &CheckedDraft,
-) -> Result<Vec<String>> {
-    let code = &code.replace(
-        &input_placeholder(FILE_INPUT),
-        if has_file_columns(&draft.labels().header) { "{file}" } else { "" },
-    );
-    let mut notes = Vec::new();
-    // Each has the fields of a row that fill it. A number needs no quotes, and has none.
-    let mut placeholders = vec![("{index}".to_owned(), None)];
-    if matches!(draft.draft().tasks, Tasks::EachLine(_)) {
-        placeholders.push(("{line}".to_owned(), Some(0..usize::MAX)));
-    }
-    let columns =
-        draft.options().columns.iter().flatten().map(|(at, name)| (*at as usize, name.as_str()));
-    // The path of a file ends with its name.
-    let columns =
-        columns.chain(has_file_columns(&draft.labels().header).then_some((1, FILE_INPUT)));
-    placeholders.extend(columns.map(|(at, name)| (format!("{{{name}}}"), Some(at..at + 1))));
-    // Code that is only a placeholder is meant so.
-    placeholders.retain(|(placeholder, _)| code.contains(placeholder) && code != placeholder);
-    for (placeholder, fields) in placeholders {
-        if language == "sh" && code.contains(&format!("${placeholder}")) {
-            notes.push(format!("${placeholder} is not the shell's variable here, because {placeholder} is replaced: rename the variable, or use `remuda run`"));
-        } else if let Some(fields) = fields
-            && needs_quotes(draft, &fields)?
-        {
-            let safe = match (language, placeholder.as_str()) {
-                ("sh", "{line}") => "write \"$REMUDA_LINE\"".to_owned(),
-                ("python", "{line}") => "write os.environ[\"REMUDA_LINE\"]".to_owned(),
-                (_, "{line}") => "read the variable REMUDA_LINE".to_owned(),
-                ("sh", _) => format!(
-                    "write \"$1\" there, and `sh {placeholder}` after the code; `remuda run` quotes by itself"
-                ),
-                _ => "pass it as an argument after the code".to_owned(),
-            };
-            notes.push(format!("{placeholder} is read as program text here: {safe}"));
-        }
-    }
-    if is_single && code.contains("{index}") {
-        notes.push(
-            "{index} in the program text is replaced by 0; the text of --script is never changed"
-                .into(),
-        );
-    }
-    Ok(notes)
-}
-
-/// Returns true if one of these fields has a value that a shell would not take as it is. A long list is
-/// not read for that.
-fn needs_quotes(draft: &CheckedDraft, fields: &Range<usize>) -> Result<bool> {
-    if draft.task_count() > 1_000_000 {
-        return Ok(true);
-    }
-    let tasks = draft.tasks()?;
-    let rows = tasks.iter().filter_map(|(_, row)| row);
-    let mut values =
-        rows.flat_map(|row| row.split(|byte| *byte == 0).take(fields.end).skip(fields.start));
-    Ok(values.any(|value| node::text::quoted(&String::from_utf8_lossy(value)).as_bytes() != value))
 }
 
 /// Splits shell code into words, omitting the targets of `>`.
@@ -284,7 +169,7 @@ fn about_path(
     text: &str,
     workdir: Option<&Path>,
     command: &Command,
-    draft: &CheckedDraft,
+    job: &JobPlan,
 ) -> Option<String> {
     let path = Path::new(
         text.split_once('=').filter(|_| text.starts_with('-')).map_or(text, |(_, value)| value),
@@ -301,7 +186,7 @@ fn about_path(
     let name = path.strip_prefix(".").unwrap_or(path);
     if path.is_absolute()
         || !path.is_file()
-        || draft.settings().outputs.iter().any(|pattern| Path::new(pattern) == name)
+        || job.settings.outputs.iter().any(|pattern| Path::new(pattern) == name)
     {
         return None;
     }

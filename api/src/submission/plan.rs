@@ -1,44 +1,50 @@
-//! The third step of a submission: builds the client's draft, and finds every mistake that needs no cluster.
+//! The third step of a submission: reads the rows, and finds every mistake that needs no cluster.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use client::{
-    CheckedDraft, Client, Code, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom,
-    Notes, ReuseBy, Work,
-};
+use client::named_files::program_in_place;
+use client::{Client, Code, InputFrom, LineIndex, Notes, ReuseBy};
 use node::text::{is_url, tidy_path};
 use proto::description::{
     self, ALL_VISIBLE, Array, CONDA_INPUT, DEFAULT_CPU_MILLI, DEFAULT_UMASK, FOR_GET_VARIABLE,
-    IMAGE_INPUT, IN_START_FOLDER, JobDescription, Options, Retry, STDIN_INPUT, THREADS_VARIABLE,
-    UMASK_VARIABLE, WORKDIR_INPUT, input_placeholder,
+    FullDescription, IMAGE_INPUT, IN_START_FOLDER, JobDescription, Labels, Noop, Options,
+    PROGRAM_VARIABLE, REAL_INPUTS_VARIABLE, Retry, Runtime, STDIN_INPUT, THREADS_VARIABLE,
+    UMASK_VARIABLE, WORKDIR_INPUT,
 };
-use proto::ids::{FileId, JobId};
+use proto::ids::JobId;
+use proto::limits::TASKS_PER_JOB;
 
 use super::dependencies::{Dependencies, ReadResults};
-use super::file_patterns::search_path;
-use super::inputs::{Drafted, PendingInput, PendingSource};
+use super::inputs::{JobInput, Origin};
+use super::job_plan::{JobPlan, PlannedLines, ProgramFrom, Work};
+use super::old_outputs;
+use super::placeholders::{self, Offer};
+use super::program::{check_program, check_work};
 use super::read::read;
 use super::resolve::{ResolvedCommand, Resolver};
-use super::rows::{check_same_tasks, input_placeholders};
-use crate::command::{Command, Identity, Input, Program, Start, Tasks};
+use super::rows::check_same_tasks;
+use crate::command::{Command, Identity, Input, Program, Role, Start, Tasks};
 use crate::error::{Error, Result};
 use crate::fetch::Layout;
 use crate::front_end::FrontEnd;
+use crate::remote::Import;
+use crate::rows::{list, read_table, search_path, wanted_names};
 
-/// Each has the place that it will have among the inputs. A job under a given UUID must keep their order.
-type PendingInputs = BTreeMap<usize, PendingInput>;
+/// The maximum encoded size of the options in bytes. They are sent inline, with the name, the owner
+/// and the limits.
+const OPTIONS_BYTES: usize = 3_000;
+
+/// A memory limit below this is probably a number of megabytes, as in Slurm.
+const TINY_MEMORY_BYTES: u64 = 1 << 20;
 
 /// A command that has passed all checks that need no cluster. See [`Command::check`].
 #[derive(Clone, Debug)]
 pub struct CheckedCommand {
-    /// It lacks the dependencies and the pending inputs until they have UUIDs.
-    pub(crate) draft: CheckedDraft,
+    pub(crate) job: JobPlan,
     pub(crate) dependencies: Dependencies,
-    pub(crate) pending: PendingInputs,
     pub(crate) identity: Identity,
     pub(crate) notes: Notes,
     pub(crate) front_end: FrontEnd,
@@ -54,7 +60,7 @@ impl CheckedCommand {
     /// Returns the number of tasks.
     #[must_use]
     pub fn task_count(&self) -> u64 {
-        self.draft.task_count()
+        self.job.task_count
     }
 
     /// Returns warnings for people about likely mistakes in the program or the lines.
@@ -63,16 +69,10 @@ impl CheckedCommand {
         self.notes.texts()
     }
 
+    /// Returns its tasks, and the notes on them.
     #[doc(hidden)]
-    #[must_use]
-    pub fn coded_notes(&self) -> &Notes {
-        &self.notes
-    }
-
-    /// Returns the job in the form of package `client`.
-    #[doc(hidden)]
-    pub fn draft(&mut self) -> &mut CheckedDraft {
-        &mut self.draft
+    pub fn tasks(&self) -> Result<(client::JobTasks, &Notes)> {
+        Ok((self.job.tasks()?, &self.notes))
     }
 }
 
@@ -83,27 +83,6 @@ impl Command {
     pub fn check(&self) -> Result<CheckedCommand> {
         Resolver::default().resolve(read(self)?)?.plan()
     }
-}
-
-/// Checks a draft as it will be with all its inputs and dependencies.
-fn check_complete(
-    mut draft: Draft,
-    mut extras: Extras,
-    pending: &PendingInputs,
-    dependencies: &Dependencies,
-) -> Result<CheckedDraft> {
-    // The check measures the description, so it gets the longest encoding for each UUID that is yet to come.
-    const LONGEST: u128 = u128::MAX;
-    dependencies.write(&mut extras.options, |_| JobId(LONGEST));
-    for (position, input) in pending {
-        draft.inputs.insert(*position, input.stored_as(FileId(LONGEST)));
-    }
-    let mut checked = draft.check_with(extras)?;
-    Dependencies::default().write(checked.options_mut(), |_| JobId(LONGEST));
-    for position in pending.keys().rev() {
-        checked.inputs_mut().remove(*position);
-    }
-    Ok(checked)
 }
 
 impl ResolvedCommand {
@@ -120,62 +99,24 @@ impl ResolvedCommand {
     fn check(&self) -> Result<CheckedCommand> {
         let command = &self.command;
         let mut notes = command.notes.clone();
-        let mut draft = Draft::new(self.work(&mut notes)?);
-        let mut extras = Extras::default();
-        extras.is_table = command.has_table();
-        extras.keeps_links = command.keeps_links;
-        if !command.included.is_empty() && !matches!(command.start, Start::CopyOf(_)) {
-            return Err(Error::invalid("--include needs --workdir")
-                .with_hint("give tasks a single file with --input"));
-        }
-        extras.included.clone_from(&command.included);
-        extras.first_line_index = command.first_line_index;
-        extras.has_exact_rows = command.has_exact_rows;
-        extras.labels.program.clone_from(&command.script_name);
-        self.set_fields(&mut draft.settings, &mut extras.options)?;
-        self.set_variables(&mut draft.settings, &mut extras.options);
-        draft.tasks = self.draft_tasks()?;
-        let mut pending = self.set_inputs(&mut draft, &mut extras.options)?;
-        self.set_start(&mut draft, &mut extras.options)?;
-        self.set_for_single_tasks(&draft, &mut extras, &pending, &mut notes)?;
-
-        let mut draft = check_complete(draft, extras, &pending, &self.dependencies)?;
-        let mut empty_rows = Vec::new();
-        let mut names = Vec::new();
-        for input in pending.values_mut() {
-            if let PendingSource::Rows(rows) = &mut input.source {
-                rows.read_cells(command, &draft)?;
-                empty_rows.push(rows.empty_rows());
-                names.push(rows.name.clone());
-            }
-        }
-        // One empty cell among several is an optional input.
-        let without_files =
-            empty_rows.into_iter().reduce(|one, other| &one & &other).unwrap_or_default();
-        if let Some(first) = without_files.first() {
-            notes.push(
-                Code::MissingEntry,
-                [format!(
-                    "{} rows name no file at all, and run without the input {}; the first is row {}",
-                    without_files.len(),
-                    node::text::first_few(names),
-                    first + 1
-                )],
-            );
-        }
-        notes.append(draft.notes_with_kinds());
-        self.prepare_for_reuse(&mut draft, &mut notes)?;
+        let mut job = self.job_without_tasks(&mut notes)?;
+        job.inputs.iter().try_for_each(JobInput::check_local)?;
+        self.set_tasks(&mut job, &mut notes)?;
+        self.check_followers()?;
+        notes.append(&self.set_placeholders(&mut job)?);
+        check_description(&job, &mut notes)?;
+        self.read_row_files(&mut job, &mut notes)?;
+        self.prepare_for_reuse(&mut job, &mut notes)?;
         if !command.layouts.is_empty() {
-            crate::fetch::check_layouts(&command.layouts, &draft.tasks()?)?;
+            crate::fetch::check_layouts(&command.layouts, &job.tasks()?)?;
         }
         for followed in &self.followed {
-            check_same_tasks(&draft.tasks()?, &followed.tasks, &followed.name)?;
+            check_same_tasks(&job.tasks()?, &followed.tasks, &followed.name)?;
         }
-        command.add_notes(&draft, &mut notes)?;
+        command.add_notes(&job, &mut notes)?;
         Ok(CheckedCommand {
-            draft,
+            job,
             dependencies: self.dependencies.clone(),
-            pending,
             identity: command.identity,
             notes,
             front_end: command.front_end,
@@ -185,101 +126,215 @@ impl ResolvedCommand {
         })
     }
 
+    fn job_without_tasks(&self, notes: &mut Notes) -> Result<JobPlan> {
+        let command = &self.command;
+        if !command.included.is_empty() && !matches!(command.start, Start::CopyOf(_)) {
+            return Err(Error::invalid("--include needs --workdir")
+                .with_hint("give tasks a single file with --input"));
+        }
+        let work = self.work(notes)?;
+        notes.push(Code::ScriptText, check_work(&work, &command.script_name)?);
+        let mut settings = JobDescription::new(Runtime::Noop(Noop::default()));
+        let mut options = Options::default();
+        self.set_fields(&mut settings, &mut options)?;
+        self.set_variables(&mut settings, &mut options);
+        let mut inputs = self.inputs(&mut options)?;
+        self.set_start(&mut inputs, &mut options)?;
+        // The jobs of the same file get their UUIDs later, and none has a longer encoding than this.
+        self.dependencies.write(&mut options, |_| JobId(u128::MAX));
+        let mut labels = Labels::default();
+        labels.program = match &work {
+            Work::Command { program: ProgramFrom::Local(path), .. } => path.display().to_string(),
+            _ => command.script_name.clone(),
+        };
+        labels.workdir = inputs.iter().find_map(JobInput::local_workdir).and_then(full_path);
+        labels.program_in_place = program_in_place(&work.runtime(), &options.start);
+        Ok(JobPlan {
+            settings,
+            work,
+            inputs,
+            lines: None,
+            options,
+            labels,
+            task_count: 1,
+            keeps_links: command.keeps_links,
+            included: command.included.clone(),
+            left_out: None,
+            named_files: None,
+            loaded: OnceLock::new(),
+        })
+    }
+
+    /// Reads the list or table, or else sets the array.
+    fn set_tasks(&self, job: &mut JobPlan, notes: &mut Notes) -> Result<()> {
+        let command = &self.command;
+        let lines = match (&command.tasks, command.step) {
+            (Tasks::One, None) => return Ok(()),
+            (&Tasks::Array { first, last }, None | Some(1..)) => {
+                let step = command.step.unwrap_or(1);
+                job.settings.array = Array { first, step };
+                return self.set_count(job, ((last - first) / step).saturating_add(1));
+            }
+            (_, Some(_)) => return Err(Error::invalid("a step needs an array, and is at least 1")),
+            (Tasks::List(list), None) => PlannedLines::Memory(list.clone()),
+            (Tasks::Lines(source), None) => {
+                let (lines, remarks) = list::read(source.clone())?;
+                notes.push(Code::ListText, remarks);
+                lines
+            }
+            (Tasks::Table(source), None) => {
+                let description = job.description();
+                let paths = job.options.path_templates(&description).map(String::from);
+                let paths =
+                    paths.chain(row_templates(job)).chain(command.layouts.iter().map(Layout::text));
+                let wanted = wanted_names(&description.runtime.words(), paths);
+                PlannedLines::Memory(read_table(source.clone(), &wanted)?.into())
+            }
+        };
+        let count = lines.index().line_count;
+        if count == 0 {
+            return Err(Error::invalid("the file of lines is empty: there would be no task"));
+        } else if count > LineIndex::LINES {
+            return Err(Error::invalid(format!(
+                "the file of lines has more than {} lines",
+                LineIndex::LINES
+            ))
+            .with_hint("split it into several jobs"));
+        }
+        job.settings.array = Array { first: command.first_line_index, step: 1 };
+        job.lines = Some(lines);
+        self.set_count(job, count)
+    }
+
+    /// Takes the number of tasks among which the command may choose.
+    fn set_count(&self, job: &mut JobPlan, count: u64) -> Result<()> {
+        let all = 0..count;
+        let chosen = self.command.chosen.as_deref().unwrap_or(std::slice::from_ref(&all));
+        if let Some(beyond) = chosen.last().filter(|range| range.end > count) {
+            let (named, last) = (beyond.end - 1, count - 1);
+            if job.lines.is_none() {
+                return Err(Error::invalid(format!("the positions of the array are 0 to {last}")));
+            }
+            return Err(Error::invalid(format!(
+                "--array names line {named}, but the lines are 0 to {last}"
+            ))
+            .with_hint("--array counts lines from 0, as {index} does"));
+        } else if count > TASKS_PER_JOB {
+            return Err(Error::invalid(format!(
+                "a job has 1 to {TASKS_PER_JOB} tasks, not {count}"
+            )));
+        }
+        job.task_count = chosen.iter().map(|range| range.end - range.start).sum();
+        Ok(())
+    }
+
+    fn set_placeholders(&self, job: &mut JobPlan) -> Result<Notes> {
+        let description = job.description();
+        if self.command.role == Role::Step {
+            job.options.quotes_values =
+                template::command::step_needs_format_6(&description.runtime.words());
+            return Ok(Notes::default());
+        }
+        let header = match &job.lines {
+            Some(PlannedLines::Memory(list)) => list.header.as_deref(),
+            _ => None,
+        };
+        let offer = Offer {
+            header,
+            has_lines: job.lines.is_some(),
+            has_rows: !matches!(self.command.tasks, Tasks::One),
+            row_templates: row_templates(job).collect(),
+            is_prefilled: self.command.role == Role::Prefilled,
+        };
+        job.labels.header = header.unwrap_or_default().to_vec();
+        placeholders::resolve(&description, &mut job.options, &offer)
+    }
+
+    /// Finds the files that the rows name.
+    fn read_row_files(&self, job: &mut JobPlan, notes: &mut Notes) -> Result<()> {
+        if job.options.row_inputs.is_empty() {
+            return Ok(());
+        }
+        let tasks = job.tasks()?;
+        let mut empty_rows = Vec::new();
+        for input in &mut job.inputs {
+            if let Origin::Rows(rows) = &mut input.origin {
+                rows.read_cells(&self.command, &tasks, &job.options)?;
+                empty_rows.push(rows.empty_rows());
+            }
+        }
+        // One empty cell among several is an optional input.
+        let without_files =
+            empty_rows.into_iter().reduce(|one, other| &one & &other).unwrap_or_default();
+        if let Some(first) = without_files.first() {
+            let text = format!(
+                "{} rows name no file at all, and run without the input {}; the first is row {}",
+                without_files.len(),
+                node::text::first_few(job.options.row_inputs.iter().cloned().collect()),
+                first + 1
+            );
+            notes.push(Code::MissingEntry, [text]);
+        }
+        Ok(())
+    }
+
     /// Makes the programs that a job names, but does not carry, a part of its content.
-    fn prepare_for_reuse(&self, draft: &mut CheckedDraft, notes: &mut Notes) -> Result<()> {
+    fn prepare_for_reuse(&self, job: &mut JobPlan, notes: &mut Notes) -> Result<()> {
         match self.command.identity {
             Identity::Random | Identity::Given(_) => return Ok(()),
-            Identity::OfTasks(_) if draft.task_count() > ReuseBy::TASKS => {
-                let text =
-                    format!("--reuse compares single tasks in a job of at most {}", ReuseBy::TASKS);
-                return Err(Error::invalid(text).with_hint("make several jobs of it"));
-            }
+            Identity::OfTasks(_) => self.check_reuse_of_tasks(job, notes)?,
             Identity::OfContent if matches!(self.command.start, Start::InPlace(_)) => {
-                draft.watch_program();
+                // The workers give a notice if it changes before a task starts.
+                let program = job.labels.program_in_place;
+                job.settings
+                    .environment
+                    .extend(program.map(|it| (PROGRAM_VARIABLE.into(), it.to_string())));
                 let text = "with --in-place, --reuse compares a program that is given by its path, but no \
                             other file of this folder; --workdir . compares all";
                 notes.push(Code::NotCompared, [text.to_owned()]);
             }
-            Identity::OfContent | Identity::OfTasks(_) => {}
+            Identity::OfContent => {}
         }
         if self.command.front_end != FrontEnd::Http {
-            draft.count_named_scripts();
+            job.count_named_scripts();
         }
-        let has_own_inputs = !draft.options().row_inputs.is_empty()
-            || draft.draft().inputs.iter().any(|input| !input.entry.is_empty());
-        if has_own_inputs || !self.dependencies.results.is_empty() {
-            draft.mark_real_inputs();
+        if job.inputs.iter().any(|input| !input.entry.is_empty()) || !job.options.results.is_empty()
+        {
+            job.settings.environment.push((REAL_INPUTS_VARIABLE.into(), "1".into()));
         }
         Ok(())
     }
 
-    /// Sets what files of rows, followers and the reuse of tasks need.
-    fn set_for_single_tasks(
-        &self,
-        draft: &Draft,
-        extras: &mut Extras,
-        pending: &PendingInputs,
-        notes: &mut Notes,
-    ) -> Result<()> {
-        let reuses_tasks = matches!(self.command.identity, Identity::OfTasks(_));
-        if reuses_tasks {
-            self.check_reuse_of_tasks(extras, notes)?;
-        }
-        let options = &mut extras.options;
-        extras.list =
-            if let Tasks::List(list) = &self.command.tasks { Some(list.clone()) } else { None };
-        for input in pending.values() {
-            if let PendingSource::Rows(rows) = &input.source {
-                extras.templates.push(rows.template.clone());
-                options.row_inputs.insert(rows.name.clone());
-            }
-        }
+    fn check_followers(&self) -> Result<()> {
         let Dependencies { after_each, results, .. } = &self.dependencies;
         let reads_other_tasks = |input: &&ReadResults| {
             after_each.contains(&input.job) && input.path.split('/').next() != Some("{task}")
         };
-        if let Some(input) = results.iter().find(reads_other_tasks) {
-            let text = format!(
-                "the input {:?} reads other tasks than its own of a job of --after-each",
-                input.name
-            );
-            return Err(
-                Error::invalid(text).with_hint("write job:JOB/{task}/PATH, or wait with --after")
-            );
-        }
-        let mut known =
-            Vec::from_iter(draft.inputs.iter().map(|input| input_placeholder(&input.name)));
-        known.extend(pending.values().map(|input| input_placeholder(&input.name)));
-        known.extend(results.iter().map(|input| input_placeholder(&input.name)));
-        let used =
-            input_placeholders(self.command.arguments.iter().map(|word| word.as_encoded_bytes()));
-        // In other jobs, such a text that names no input has always been plain text.
-        let is_strict = options.fills_inputs
-            || reuses_tasks
-            || self.command.makes_rows()
-            || !after_each.is_empty()
-            || !options.row_inputs.is_empty();
-        if let Some(unknown) = used.iter().find(|name| is_strict && !known.contains(name)) {
-            return Err(
-                Error::invalid(format!("{unknown} names no input of the job")).about("inputs")
-            );
-        }
-        options.fills_inputs |= used.iter().any(|name| known.contains(name));
-        Ok(())
+        let Some(input) = results.iter().find(reads_other_tasks) else { return Ok(()) };
+        let text = format!(
+            "the input {:?} reads other tasks than its own of a job of --after-each",
+            input.name
+        );
+        Err(Error::invalid(text).with_hint("write job:JOB/{task}/PATH, or wait with --after"))
     }
 
-    fn check_reuse_of_tasks(&self, extras: &mut Extras, notes: &mut Notes) -> Result<()> {
+    fn check_reuse_of_tasks(&self, job: &mut JobPlan, notes: &mut Notes) -> Result<()> {
         let refuse = |why: &str, hint: &str| {
             Err(Error::invalid(format!("--reuse of single tasks {why}")).with_hint(hint))
         };
-        if self.command.name.as_deref().unwrap_or_default().is_empty() {
+        if job.task_count > ReuseBy::TASKS {
+            return refuse(
+                &format!("takes a job of at most {}", ReuseBy::TASKS),
+                "make several jobs of it",
+            );
+        } else if self.command.name.as_deref().unwrap_or_default().is_empty() {
             return refuse(
                 "compares with the earlier jobs of the same name",
                 "give the job a --name",
             );
         } else if matches!(self.command.start, Start::InPlace(_)) {
             return refuse("cannot compare the files of --in-place", "use --workdir or --input");
-        } else if extras.options.has_access {
+        } else if job.options.has_access {
             return refuse(
                 "cannot compare what tasks read with --access",
                 "pass that with --input",
@@ -290,7 +345,7 @@ impl ResolvedCommand {
             && let (Ok(folder), Ok(real)) = (folder.canonicalize(), list.canonicalize())
             && let Ok(inside) = real.strip_prefix(folder)
         {
-            extras.left_out = Some(inside.as_os_str().as_bytes().to_vec());
+            job.left_out = Some(inside.as_os_str().as_bytes().to_vec());
             let text = format!(
                 "the copy of --workdir lacks {}, so that tasks can be reused",
                 list.display()
@@ -308,7 +363,7 @@ impl ResolvedCommand {
                 ));
             }
             Program::Noop(noop) => return Ok(Work::Noop(*noop)),
-            Program::Script(script) => DraftProgram::Script(script.clone()),
+            Program::Script(script) => ProgramFrom::Script(script.clone()),
             Program::Path(path) => self.find_program(path, notes)?,
         };
         let arguments =
@@ -316,25 +371,25 @@ impl ResolvedCommand {
         Ok(Work::Command { program, arguments })
     }
 
-    fn find_program(&self, program: &Path, notes: &mut Notes) -> Result<DraftProgram> {
+    fn find_program(&self, program: &Path, notes: &mut Notes) -> Result<ProgramFrom> {
         let bytes = program.as_os_str().as_bytes();
         let Some(path) = self.command.local_program() else {
             return match self.command.uploads_program {
-                true => look_up(program).map(DraftProgram::Local),
-                false => Ok(DraftProgram::Installed(bytes.to_vec())),
+                true => look_up(program).map(ProgramFrom::Local),
+                false => Ok(ProgramFrom::Installed(bytes.to_vec())),
             };
         };
         let is_in_place = matches!(self.command.start, Start::InPlace(_));
         let is_in_copy = matches!(self.command.start, Start::CopyOf(_))
             && program.components().all(|part| part != Component::ParentDir);
         if self.command.uploads_program || !(is_in_place || is_in_copy) {
-            return Ok(DraftProgram::Local(path));
+            return Ok(ProgramFrom::Local(path));
         }
         // A job that this one waits for may still create the program in a shared folder.
         if path.exists() || !is_in_place || self.dependencies.after.is_empty() {
-            notes.push(Code::ScriptText, client::check_program(&path)?);
+            notes.push(Code::ScriptText, check_program(&path)?);
         }
-        Ok(DraftProgram::Installed([IN_START_FOLDER, &tidy_path(bytes)].concat()))
+        Ok(ProgramFrom::Installed([IN_START_FOLDER, &tidy_path(bytes)].concat()))
     }
 
     fn set_fields(&self, job: &mut JobDescription, options: &mut Options) -> Result<()> {
@@ -396,32 +451,7 @@ impl ResolvedCommand {
         }
     }
 
-    fn draft_tasks(&self) -> Result<client::Tasks> {
-        let (first, last, step) = match (&self.command.tasks, self.command.step) {
-            (Tasks::Array { first, last }, None | Some(1..)) => {
-                (*first, *last, self.command.step.unwrap_or(1))
-            }
-            (_, Some(_)) => return Err(Error::invalid("a step needs an array, and is at least 1")),
-            (Tasks::One, None) => (0, 0, 1),
-            (Tasks::Lines(from) | Tasks::Table(from), None) => {
-                return Ok(client::Tasks::EachLine(from.clone()));
-            }
-            (Tasks::List(_), None) => {
-                return Ok(client::Tasks::EachLine(LinesFrom::Memory(Vec::new())));
-            }
-        };
-        let count = ((last - first) / step).saturating_add(1);
-        if self.command.chosen.iter().flatten().any(|run| run.end > count) {
-            return Err(Error::invalid(format!(
-                "the positions of the array are 0 to {}",
-                count - 1
-            )));
-        }
-        Ok(client::Tasks::Array { array: Array { first, step }, count })
-    }
-
-    /// Adds the inputs that are ready, and returns the others.
-    fn set_inputs(&self, draft: &mut Draft, options: &mut Options) -> Result<PendingInputs> {
+    fn inputs(&self, options: &mut Options) -> Result<Vec<JobInput>> {
         if let Some(Input::Local(path)) = &self.command.stdin
             && path.is_dir()
         {
@@ -434,25 +464,19 @@ impl ResolvedCommand {
         options.has_stdin = stdin.is_some();
         options.has_image = image.is_some();
         options.has_conda = conda.is_some();
-        let mut pending = PendingInputs::new();
-        let mut add = |name: &str, input: &Input, software| {
-            let drafted = match software {
-                Some(import) => {
-                    Drafted::Pending(PendingInput::of_import(name, import, String::new()))
-                }
-                None => input.draft(name, self.command.braces_in(name))?,
+        let mut planned = Vec::new();
+        let mut add = |name: &str, input: &Input, software: Option<Import>| {
+            let found = match software {
+                Some(import) => Some(JobInput::whole(name, Origin::Import(import.into()))),
+                None => input.plan(name, self.command.braces_in(name))?,
             };
-            match drafted {
-                Drafted::Ready(input) => draft.inputs.push(input),
-                Drafted::Pending(input) => {
-                    _ = pending.insert(draft.inputs.len() + pending.len(), input)
-                }
-                Drafted::Results if options.is_software(name) => {
-                    return Err(Error::invalid("the outputs of a job need a name to be an image")
-                        .with_hint("remuda put job:JOB/TASK/PATH NAME"));
-                }
-                Drafted::Results => {}
+            if found.is_none() && options.is_software(name) {
+                return Err(Error::invalid("the outputs of a job need a name to be an image")
+                    .with_hint("remuda put job:JOB/TASK/PATH NAME"));
+            } else if let Some(JobInput { name, origin: Origin::Rows(_), .. }) = &found {
+                options.row_inputs.insert(name.clone());
             }
+            planned.extend(found);
             Ok(())
         };
         for (name, input) in inputs {
@@ -467,11 +491,11 @@ impl ResolvedCommand {
         if let Some(conda) = conda {
             add(CONDA_INPUT, conda, conda.conda_import()?)?;
         }
-        Ok(pending)
+        Ok(planned)
     }
 
     /// Sets the folder in which tasks start.
-    fn set_start(&self, draft: &mut Draft, options: &mut Options) -> Result<()> {
+    fn set_start(&self, inputs: &mut Vec<JobInput>, options: &mut Options) -> Result<()> {
         options.start = match &self.command.start {
             Start::Scratch => description::Start::Scratch,
             Start::InPlace(folder) => {
@@ -480,20 +504,12 @@ impl ResolvedCommand {
             }
             Start::CopyOf(folder) if folder.is_dir() => {
                 let from = InputFrom::Local(folder.clone());
-                draft.inputs.push(DraftInput {
-                    name: WORKDIR_INPUT.into(),
-                    from,
-                    entry: String::new(),
-                });
+                inputs.push(JobInput::whole(WORKDIR_INPUT, Origin::Files(from)));
                 description::Start::Workdir
             }
             Start::Mirror { tree, folder } => {
                 let from = InputFrom::File { file: *tree, path: Vec::new() };
-                draft.inputs.push(DraftInput {
-                    name: WORKDIR_INPUT.into(),
-                    from,
-                    entry: String::new(),
-                });
+                inputs.push(JobInput::whole(WORKDIR_INPUT, Origin::Files(from)));
                 options.mirrored = Some(folder.as_os_str().as_bytes().to_vec());
                 description::Start::Workdir
             }
@@ -506,6 +522,50 @@ impl ResolvedCommand {
         };
         Ok(())
     }
+}
+
+/// Returns the paths of the inputs that the rows name.
+fn row_templates(job: &JobPlan) -> impl Iterator<Item = String> {
+    job.inputs.iter().filter_map(|input| match &input.origin {
+        Origin::Rows(rows) => Some(String::from_utf8_lossy(&rows.template).into_owned()),
+        _ => None,
+    })
+}
+
+/// Fails if no master would accept the job, or no worker could start its tasks.
+fn check_description(job: &JobPlan, notes: &mut Notes) -> Result<()> {
+    let description = job.description();
+    description.check_replicas()?;
+    description.validate()?;
+    job.options.validate(&description)?;
+    let index = job.lines.as_ref().map(PlannedLines::index);
+    description.check_startable(
+        index.map_or(job.task_count, |it| it.line_count),
+        index.map(|it| it.longest),
+    )?;
+    let only_options =
+        FullDescription::new(JobDescription::new(Runtime::Noop(Noop::default())), &job.options);
+    if !only_options.encode().is_ok_and(|bytes| bytes.len() <= OPTIONS_BYTES) {
+        let text = format!(
+            "the job's column names, awaited jobs, folder and byte values take more than {OPTIONS_BYTES} bytes"
+        );
+        return Err(Error::invalid(text)
+            .with_hint("use fewer of them, or pass them in a file with --input"));
+    }
+    let workdir = job.inputs.iter().find_map(JobInput::local_workdir);
+    notes.push(Code::OldOutputs, old_outputs::note(&description.outputs, &job.options, workdir));
+    if let bytes @ 1..TINY_MEMORY_BYTES = description.memory_bytes {
+        let text = format!(
+            "the memory limit is {bytes} bytes, in which hardly any program starts; a number \
+             without a unit means bytes, and megabytes are written as {bytes}M"
+        );
+        notes.push(Code::TinyMemory, [text]);
+    }
+    Ok(())
+}
+
+pub(super) fn full_path(folder: &Path) -> Option<Vec<u8>> {
+    Some(folder.canonicalize().ok()?.into_os_string().into_encoded_bytes())
 }
 
 /// Searches `PATH` for a local program, as a shell would.
@@ -530,6 +590,8 @@ fn current_folder() -> Result<PathBuf> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
     use crate::options::Limits;
 
@@ -559,6 +621,82 @@ mod tests {
             |it| it.memory(0),
         ];
         assert_eq!(wrong.map(count), [None; 10]);
+    }
+
+    #[test]
+    fn local_programs_and_inputs_are_checked() {
+        let folder = tempfile::tempdir().unwrap();
+        let write = |name: &str, content: &[u8], mode| {
+            let path = folder.path().join(name);
+            std::fs::write(&path, content).unwrap();
+            std::fs::set_permissions(&path, PermissionsExt::from_mode(mode)).unwrap();
+            path
+        };
+        let is_program = |path: &Path| Command::new(path).upload_program(true).check().is_ok();
+        assert!(is_program(&write("script", b"#!/bin/sh\n", 0o755)));
+        assert!(is_program(&write("binary", b"\x7fELF\x02", 0o700)));
+        let data = write("data", b"#!/bin/sh\n", 0o644);
+        let absent = folder.path().join("absent");
+        for wrong in [
+            &data,
+            &write("other", b"echo\n", 0o755),
+            &write("empty", b"", 0o755),
+            &absent,
+            folder.path(),
+        ] {
+            assert!(!is_program(wrong), "{wrong:?}");
+        }
+        assert!(Command::script("echo").check().is_err());
+
+        let are_inputs = |inputs: &[(&str, &Path)]| {
+            let mut command = Command::new("true");
+            inputs
+                .iter()
+                .fold(&mut command, |it, (name, path)| it.input(*name, path))
+                .check()
+                .is_ok()
+        };
+        assert!(are_inputs(&[
+            ("a", &data),
+            ("b/c", folder.path()),
+            ("d", &folder.path().join("{index}"))
+        ]));
+        let wrong: [&[(&str, &Path)]; 7] = [
+            &[("a", &absent)],
+            &[("a", Path::new("/dev/null"))],
+            &[("../a", &data)],
+            &[("a", &data), ("a", &data)],
+            &[("a", &data), ("a/b", &data)],
+            &[("a", &data.join("{index}"))],
+            &[("a", &folder.path().join("{line}"))],
+        ];
+        assert_eq!(wrong.map(are_inputs), [false; 7]);
+    }
+
+    #[test]
+    fn a_job_has_the_new_filling_only_if_that_differs() {
+        let table: &[(&[&str], Option<bool>)] = &[
+            (&["echo", "{f}", "{index}", "{line}"], Some(false)),
+            (&["sh", "-c", "echo {index} | awk '{print}'"], Some(false)),
+            (&["sh", "-c", "{f}"], Some(false)),
+            (&["sh", "-c", "echo {f}"], Some(true)),
+            (&["echo", "{f/.}"], Some(true)),
+            (&["echo", r"\{g}"], Some(true)),
+            (&["find", "{f}", "-exec", "rm", "{}", ";"], Some(false)),
+            (&["echo", "{g}"], None),
+            (&["echo", "{}"], None),
+            (&["echo", "{input:f}"], None),
+            (&["sh", "-c", "echo ${f}"], None),
+            (&["python3", "-c", "f = 1; print(f'{f}')"], None),
+        ];
+        for (words, quotes_values) in table {
+            let checked = Command::of_words(None, words).table_in("f\na\n").check();
+            assert_eq!(
+                checked.ok().map(|it| it.job.options.quotes_values),
+                *quotes_values,
+                "{words:?}"
+            );
+        }
     }
 
     #[test]

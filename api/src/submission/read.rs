@@ -3,7 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use client::{Code, LinesFrom};
+use client::Code;
 use proto::description::STDIN_INPUT;
 
 use crate::command::{Braces, Command, Input, Program, Start, Tasks};
@@ -11,6 +11,7 @@ use crate::error::{Error, Result};
 use crate::flags::Numbers;
 use crate::front_end::{FrontEnd, local_file};
 use crate::options::Limits;
+use crate::rows::RowSource;
 
 /// A command that has all its settings. Its tasks are an array or a list, unless it takes those of another job.
 pub(super) struct ReadCommand {
@@ -57,8 +58,8 @@ impl Command {
             ("stdin", self.stdin.iter().any(|input| is_local(STDIN_INPUT, input))),
             ("image", !self.image.iter().all(|input| is_stored(input) || is_in_registry(input))),
             ("conda", !self.conda.iter().all(is_stored)),
-            ("each_line", matches!(self.tasks, Tasks::Lines(LinesFrom::Local(_)))),
-            ("table", matches!(self.tasks, Tasks::Table(LinesFrom::Local(_)))),
+            ("each_line", matches!(self.tasks, Tasks::Lines(RowSource::Local(_)))),
+            ("table", matches!(self.tasks, Tasks::Table(RowSource::Local(_)))),
             ("each_file", !self.file_patterns.is_empty()),
             ("workdir", matches!(self.start, Start::CopyOf(_))),
             ("in_place", matches!(self.start, Start::InPlace(_))),
@@ -130,7 +131,7 @@ impl Command {
     /// Returns the local file of its lines or rows.
     pub(super) fn local_list(&self) -> Option<&Path> {
         match &self.tasks {
-            Tasks::Lines(LinesFrom::Local(path)) | Tasks::Table(LinesFrom::Local(path)) => {
+            Tasks::Lines(RowSource::Local(path)) | Tasks::Table(RowSource::Local(path)) => {
                 Some(path)
             }
             _ => None,

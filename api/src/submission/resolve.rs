@@ -2,13 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use client::{CheckedDraft, Code, JobTasks, Notes};
+use client::{Code, JobTasks, Notes};
 use proto::description::STDIN_INPUT;
 use proto::ids::JobId;
 use uuid::Uuid;
 
 use super::dependencies::{Awaited, Dependencies, Needed, ReadResults};
 use super::inputs::{path_as_text, tidy_name};
+use super::job_plan::JobPlan;
 use super::read::ReadCommand;
 use crate::blocking::Cluster;
 use crate::command::{Command, Input};
@@ -35,7 +36,7 @@ pub(super) struct Followed {
 
 /// An earlier command of the same flow.
 pub(super) struct EarlierStep<'a> {
-    pub(super) draft: &'a CheckedDraft,
+    pub(super) job: &'a JobPlan,
     pub(super) list: Option<&'a Path>,
 }
 
@@ -143,7 +144,7 @@ impl Resolver<'_> {
                 Needed::Step(position) => {
                     let step = &self.earlier[position];
                     *list = command.local_list().or(step.list).map(Path::to_owned);
-                    step.draft.tasks()?
+                    step.job.tasks()?
                 }
                 Needed::Job(job) => {
                     let cluster = self.cluster(&name)?;

@@ -5,14 +5,15 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use client::{CheckedDraft, Client, Code, Extent, Resolved, RowFile};
+use client::{Client, Code, Extent, JobTasks, Resolved, RowFile};
 use node::text::is_url;
-use proto::description::{PATH_BYTES, STDIN_INPUT};
+use proto::description::{Options, PATH_BYTES, STDIN_INPUT};
 use proto::ids::FileId;
 use proto::name::Pointer;
 use proto::tree::{Entry, Node};
 
 use super::inputs::{Cell, RowInput};
+use super::job_plan::JobPlan;
 use crate::blocking::Cluster;
 use crate::command::Command;
 use crate::error::{Error, Result};
@@ -21,23 +22,26 @@ use crate::local::home::with_home;
 use crate::remote::{Location, Transfers, Watcher};
 use crate::requests::source::Source;
 use crate::requests::transfer::Transferred;
+use crate::rows::NOT_AVAILABLE;
 
 impl RowInput {
     /// Reads the cells, and fails for the first row whose file is missing.
-    pub(super) fn read_cells(&mut self, command: &Command, draft: &CheckedDraft) -> Result<()> {
-        let tasks = draft.tasks()?;
-        let columns = draft.options().columns.as_deref();
+    pub(super) fn read_cells(
+        &mut self,
+        command: &Command,
+        tasks: &JobTasks,
+        options: &Options,
+    ) -> Result<()> {
+        // These paths are filled here, so they have parts whatever the workers do.
+        let mut options = options.clone();
+        options.quotes_values = true;
         let template = String::from_utf8_lossy(&self.template).into_owned();
         let mut first_error = None;
         let mut error_count = 0;
         for origin in tasks.origins.iter().cloned().flatten() {
-            let values = tasks.values(origin, columns);
-            let mut used = values
-                .places()
-                .into_iter()
-                .filter(|(placeholder, _)| template.contains(placeholder))
-                .peekable();
-            if used.peek().is_none() {
+            let values = tasks.values(origin, &options);
+            let used = values.places_in(&self.template);
+            if used.is_empty() {
                 let header = tasks.header().unwrap_or_default();
                 let text = format!(
                     "{template} of the input {:?} names no column of {header:?}",
@@ -45,7 +49,7 @@ impl RowInput {
                 );
                 return Err(Error::invalid(text).about("inputs"));
             }
-            let cell = match used.any(|(_, value)| value.trim_ascii().is_empty()) {
+            let cell = match used.iter().any(|(_, value)| value.trim_ascii().is_empty()) {
                 true if self.name == STDIN_INPUT => Err(Error::invalid("it is empty")),
                 true => Ok(Cell::Empty),
                 false => {
@@ -78,6 +82,11 @@ impl RowInput {
         let local = text.strip_prefix(b"file://").filter(|path| path.starts_with(b"/"));
         let path = if command.has_only_paths(&self.name) {
             OsStr::from_bytes(text).into()
+        } else if text == NOT_AVAILABLE.as_bytes()
+            && self.name != STDIN_INPUT
+            && (command.front_end == FrontEnd::Http || !Path::new(NOT_AVAILABLE).exists())
+        {
+            return Ok(Cell::Empty);
         } else if is_url(text) && local.is_none() {
             let url = str::from_utf8(text).map_err(|_| Error::invalid("its URL is not UTF-8"))?;
             return Ok(Cell::Url(Location::parse(url.trim())?.into()));
@@ -124,7 +133,7 @@ impl RowInput {
         self,
         cluster: &Cluster,
         client: &Client,
-        draft: &CheckedDraft,
+        job: &JobPlan,
         watcher: &mut dyn Watcher,
     ) -> Result<FileId> {
         let urls = self.cells.iter().filter_map(|(index, cell)| match cell {
@@ -132,9 +141,8 @@ impl RowInput {
             _ => None,
         });
         let (indexes, urls): (Vec<u64>, Vec<&Location>) = urls.unzip();
-        let mut transfers =
-            Transfers::new(cluster, client, draft.settings().replica_count, watcher);
-        transfers.priority = draft.settings().priority;
+        let mut transfers = Transfers::new(cluster, client, job.settings.replica_count, watcher);
+        transfers.priority = job.settings.priority;
         let row_of = |at: usize| format!("the input {:?} of row {}", self.name, indexes[at] + 1);
         let mut imported = transfers.import_each(&urls, &row_of)?.into_iter();
         let mut folders = BTreeMap::new();
@@ -157,10 +165,10 @@ impl RowInput {
             };
             rows.push((index, file));
         }
-        let client = client.with_replicas(draft.settings().replica_count);
+        let client = client.with_replicas(job.settings.replica_count);
         let mut report = |so_far| watcher.stored(Transferred::of_folder(so_far));
         let (Pointer { file, .. }, notes) =
-            client.put_row_files(rows.into_iter(), draft.keeps_links(), &mut report)?;
+            client.put_row_files(rows.into_iter(), job.keeps_links, &mut report)?;
         notes.iter().take(10).for_each(|text| watcher.note(Code::Upload, text));
         Ok(file)
     }

@@ -5,13 +5,13 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::{Code, JobTasks, RetryDraft, TaskList};
-use proto::description::input_placeholder;
+use client::{Code, JobTasks, TaskList};
 
 use crate::command::{Command, Tasks};
 use crate::error::{Error, Result};
-use crate::file_rows::{
-    FILE_COLUMNS, FILE_INPUT, fields_of_file, has_file_columns, with_path_of_file,
+use crate::flags::Items;
+use crate::rows::{
+    FILE_COLUMNS, FILE_INPUT, fields_of_file, matching_files, note_of_namesake, with_path_of_file,
 };
 
 const PATH_TEMPLATE: &str = "{path}";
@@ -22,43 +22,10 @@ const ROWS: usize = 10_000_000;
 /// The most bytes that such a table may have beyond its values, which are in memory already.
 const REPEATED_BYTES: usize = 256 << 20;
 
-/// Lets the arguments of a repair name inputs as those of a submission do. `header` is that of the job.
-pub(crate) fn name_inputs(
-    arguments: &mut [Vec<u8>],
-    draft: &mut RetryDraft,
-    header: &[String],
-) -> Result<()> {
-    let is_of_files =
-        has_file_columns(header) && draft.options.row_inputs.iter().any(|name| name == FILE_INPUT);
-    if is_of_files {
-        arguments.iter_mut().for_each(|word| *word = with_path_of_file(word));
-    }
-    let results = draft.options.results.iter().map(|input| &input.name);
-    let names =
-        Vec::from_iter(draft.description.inputs.iter().map(|input| &input.name).chain(results));
-    for used in input_placeholders(arguments.iter().map(Vec::as_slice)) {
-        if !names.iter().any(|name| input_placeholder(name) == used) {
-            return Err(Error::invalid(format!("{used} names no input of the job")));
-        }
-        draft.options.fills_inputs = true;
-    }
-    Ok(())
-}
-
-/// Returns each `{input:NAME}` in the arguments.
-pub(super) fn input_placeholders<'a>(arguments: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
-    let mut found = Vec::new();
-    for word in arguments.map(String::from_utf8_lossy) {
-        let opened = word.match_indices("{input:").map(|(at, _)| &word[at..]);
-        found.extend(opened.filter_map(|rest| Some(rest[..=rest.find('}')?].to_owned())));
-    }
-    found
-}
-
 impl Command {
-    /// Returns true if the command has patterns of files or parameters.
+    /// Returns true if the command has items, patterns of files or parameters.
     pub(crate) fn makes_rows(&self) -> bool {
-        !self.file_patterns.is_empty() || !self.parameters.is_empty()
+        !self.items.is_empty() || !self.file_patterns.is_empty() || !self.parameters.is_empty()
     }
 
     /// Returns true if the command says which tasks it has.
@@ -70,15 +37,18 @@ impl Command {
     pub(super) fn make_rows(&mut self) -> Result<()> {
         if !self.makes_rows() {
             return Ok(());
-        } else if !matches!(self.tasks, Tasks::One) {
+        } else if !matches!(self.tasks, Tasks::One)
+            || !self.items.is_empty() && !self.file_patterns.is_empty()
+        {
             return Err(Error::invalid(
-                "--each-file and --param make the tasks, so the job takes no other list",
+                ":::, --each-file and --param make the tasks, so the job takes no other list",
             )
             .with_hint("put these columns into the table"));
         }
         // Each factor has the fields that it may add to a row.
-        let mut header = Vec::new();
-        let mut factors = Vec::new();
+        let mut header = Vec::from_iter((1..=self.item_width()).map(|number| number.to_string()));
+        let joined = |items: &Items| Vec::from_iter(items.iter().map(|values| values.join(&0)));
+        let mut factors = Vec::from_iter(self.items.iter().map(joined));
         if !self.file_patterns.is_empty() {
             header.extend(FILE_COLUMNS.map(String::from));
             factors.push(Vec::from_iter(
@@ -109,7 +79,7 @@ impl Command {
             });
             Vec::from_iter(fields).join(&0)
         };
-        self.tasks = Tasks::List(Arc::new(TaskList::of(Some(header), (0..count).map(row))?));
+        self.tasks = Tasks::List(Arc::new(TaskList::of(Some(header), (0..count).map(row))));
         Ok(())
     }
 
@@ -117,8 +87,8 @@ impl Command {
     fn matching_files(&mut self) -> Result<Vec<PathBuf>> {
         let mut files = Vec::new();
         for pattern in &self.file_patterns {
-            files.extend(super::file_patterns::matches(pattern)?);
-            self.notes.push(Code::FilePattern, super::file_patterns::note_of_namesake(pattern));
+            files.extend(matching_files(pattern)?);
+            self.notes.push(Code::FilePattern, note_of_namesake(pattern));
         }
         files.sort();
         files.dedup();
@@ -131,7 +101,7 @@ impl Command {
         let count = match &tasks.list {
             Some(list) => {
                 self.tasks = Tasks::List(Arc::clone(list));
-                list.lines().count() as u64
+                list.count()
             }
             None => {
                 let first = tasks.array.first;

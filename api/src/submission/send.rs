@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use client::logic::answers::JobSummary;
-use client::{CheckedDraft, ClientError, Code, EarlierJobs, Notes, ReusePlan};
+use client::{ClientError, Code, EarlierJobs, Notes, ReusePlan};
 use node::display::{format_bytes, span};
 use proto::description::{DEFAULT_CPU_MILLI, Options};
 use proto::ids::JobId;
 use proto::status::Reason;
 
+use super::job_plan::JobPlan;
 use super::plan::CheckedCommand;
 use super::store::StoredCommand;
 use crate::blocking::{Cluster, Job};
@@ -75,13 +76,13 @@ impl Cluster {
         };
         let job = plan.job;
         // The job is submitted, so no failure counts from here on.
-        notes.push(Code::KeptSettings, self.label(job, plan.equal_job(), &command.draft));
+        notes.push(Code::KeptSettings, self.label(job, plan.equal_job(), &command.job));
         // A gateway's folder says nothing about the projects of its users.
         if command.front_end != FrontEnd::Http {
             _ = crate::local::submissions::add(job);
         }
-        notes.append(&self.notes_of_reuse(&plan, &command.draft));
-        self.add_notes_of_cluster(job, &command.draft, &mut notes);
+        notes.append(&self.notes_of_reuse(&plan, &command.job));
+        self.add_notes_of_cluster(job, &command.job, &mut notes);
         notes.reword(|text| command.front_end.spell(text));
         sent.add(plan);
         let mut job = self.job_with_id(job.to_uuid());
@@ -92,29 +93,24 @@ impl Cluster {
 
     /// Stores what only reports show, such as the names of the script and of the columns.
     /// An equal job of another name keeps the names of its columns, with a note.
-    fn label(
-        &self,
-        job: JobId,
-        equal: Option<&JobSummary>,
-        draft: &CheckedDraft,
-    ) -> Option<String> {
-        let other = equal.filter(|equal| equal.name != draft.settings().name);
+    fn label(&self, job: JobId, equal: Option<&JobSummary>, planned: &JobPlan) -> Option<String> {
+        let other = equal.filter(|equal| equal.name != planned.settings.name);
         let header = other.and_then(|_| self.client().labels(job).ok()).unwrap_or_default().header;
         if header.is_empty() {
-            self.client().label(job, draft.labels());
+            self.client().label(job, &planned.labels);
         }
-        (!header.is_empty() && header != draft.labels().header)
+        (!header.is_empty() && header != planned.labels.header)
             .then(|| format!("the columns of job {job} keep the names {header:?}"))
     }
 
-    pub(super) fn notes_of_reuse(&self, plan: &ReusePlan, draft: &CheckedDraft) -> Notes {
+    pub(super) fn notes_of_reuse(&self, plan: &ReusePlan, planned: &JobPlan) -> Notes {
         let mut notes = plan.notes();
         if let Some(oldest) = plan.oldest_source() {
             notes.push(
                 Code::NewerSecret,
-                self.client().note_of_newer_secrets(&draft.options().secrets, oldest),
+                self.client().note_of_newer_secrets(&planned.options.secrets, oldest),
             );
-            notes.push(Code::NotCompared, draft.caveat());
+            notes.push(Code::NotCompared, planned.caveat(&[]));
         }
         if let Some(equal) = plan.equal_job() {
             let job = equal.job;
@@ -124,18 +120,18 @@ impl Cluster {
                 format!("job {job} of {age} ago is the same, nothing new runs; it is {state}");
             notes.push(Code::Reused, [text]);
             if !equal.state.is_final() {
-                notes.push(Code::KeptSettings, self.kept_options(job, draft));
+                notes.push(Code::KeptSettings, self.kept_options(job, planned));
             }
         }
         notes
     }
 
     /// Names the options in which an unfinished equal job differs from the wanted one.
-    fn kept_options(&self, job: JobId, wanted: &CheckedDraft) -> Option<String> {
+    fn kept_options(&self, job: JobId, wanted: &JobPlan) -> Option<String> {
         let whole = self.client().whole(job).ok()?;
         let (full, _) = self.client().describe_fully(whole.newest().id()).ok()?;
         let own = Settings::of(&full.description, &full.options());
-        let flags = own.other_limits(&Settings::of(wanted.settings(), wanted.options()));
+        let flags = own.other_limits(&Settings::of(&wanted.settings, &wanted.options));
         (!flags.is_empty()).then(|| {
             format!(
                 "it keeps its own --{}; for yours: remuda cancel {job}, and submit again",
@@ -145,10 +141,10 @@ impl Cluster {
     }
 
     /// Adds what the cluster knows about a new job. The job is submitted, so no failure counts.
-    fn add_notes_of_cluster(&self, job: JobId, draft: &CheckedDraft, notes: &mut Notes) {
+    fn add_notes_of_cluster(&self, job: JobId, planned: &JobPlan, notes: &mut Notes) {
         let client = self.client();
-        let settings = draft.settings();
-        let options = draft.options();
+        let settings = &planned.settings;
+        let options = &planned.options;
         if options.is_transfer {
             return;
         }

@@ -3,9 +3,9 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use super::file_patterns::search_path;
 use crate::command::{Command, Program};
 use crate::flags::start_of;
+use crate::rows::search_path;
 
 /// The programs that virtual environments replace.
 const INTERPRETERS: [&str; 6] = ["python", "python3", "Rscript", "node", "ruby", "julia"];

@@ -1,10 +1,10 @@
 //! The fourth step of a submission: imports a command's URLs and software, and uploads its files.
 
 use client::logic::jobs::Submission;
-use client::{Client, Code, Notes, ReuseUnit};
+use client::{Client, Code, InputFrom, Notes, ReuseUnit};
 use proto::ids::{FileId, JobId};
 
-use super::inputs::PendingSource;
+use super::inputs::Origin;
 use super::plan::CheckedCommand;
 use crate::blocking::Cluster;
 use crate::command::Identity;
@@ -31,13 +31,14 @@ pub(super) struct Imported {
 impl CheckedCommand {
     /// Returns true if only workers can tell what some inputs are.
     pub(super) fn needs_workers(&self) -> bool {
-        self.pending.values().any(|input| match &input.source {
-            PendingSource::Import(_) => true,
-            PendingSource::Rows(rows) => rows.has_urls(),
+        self.job.inputs.iter().any(|input| match &input.origin {
+            Origin::Files(_) => false,
+            Origin::Import(_) => true,
+            Origin::Rows(rows) => rows.has_urls(),
         })
     }
 
-    /// Stores the pending inputs, and adds them to the draft.
+    /// Stores the imports, and the files that rows name.
     pub(super) fn store_pending(
         &mut self,
         cluster: &Cluster,
@@ -46,17 +47,20 @@ impl CheckedCommand {
         imported: &mut Vec<Imported>,
     ) -> Result<()> {
         let client = client.protecting();
-        for (position, mut input) in std::mem::take(&mut self.pending) {
-            let file = match &mut input.source {
-                PendingSource::Import(import) => {
-                    self.import(import, cluster, &client, watcher, imported)
+        for position in 0..self.job.inputs.len() {
+            let file = match &mut self.job.inputs[position].origin {
+                Origin::Files(_) => continue,
+                Origin::Import(import) => {
+                    let import = import.clone();
+                    self.import(&import, cluster, &client, watcher, imported)
                 }
-                PendingSource::Rows(rows) => {
-                    std::mem::take(rows).store(cluster, &client, &self.draft, watcher)
+                Origin::Rows(rows) => {
+                    std::mem::take(rows).store(cluster, &client, &self.job, watcher)
                 }
             };
             let file = file.map_err(|error| error.spelled(self.front_end))?;
-            self.draft.inputs_mut().insert(position, input.stored_as(file));
+            self.job.inputs[position].origin =
+                Origin::Files(InputFrom::File { file, path: Vec::new() });
         }
         self.protecting.get_or_insert(client.into());
         Ok(())
@@ -70,7 +74,7 @@ impl CheckedCommand {
         watcher: &mut dyn Watcher,
         imported: &mut Vec<Imported>,
     ) -> Result<FileId> {
-        let replica_count = self.draft.settings().replica_count;
+        let replica_count = self.job.settings.replica_count;
         if let Some(done) = imported
             .iter()
             .find(|done| done.import == *import && done.replica_count == replica_count)
@@ -78,7 +82,7 @@ impl CheckedCommand {
             return Ok(done.file);
         }
         let mut transfers = Transfers::new(cluster, client, replica_count, watcher);
-        transfers.priority = self.draft.settings().priority;
+        transfers.priority = self.job.settings.priority;
         let file = transfers.import(import, None).map_err(Error::from)?.file;
         imported.push(Imported { import: import.clone(), replica_count, file });
         Ok(file)
@@ -120,12 +124,11 @@ impl CheckedCommand {
     ) -> Result<StoredCommand> {
         let mut notes = Notes::default();
         self.store_pending(cluster, client, &mut notes, &mut Vec::new())?;
-        self.dependencies.write(self.draft.options_mut(), |position| steps[position]);
-        let settings = self.draft.settings();
+        self.dependencies.write(&mut self.job.options, |position| steps[position]);
+        let settings = &self.job.settings;
         let client = client.with_replicas(settings.replica_count).protecting();
         let mut report = |so_far| progress(Transferred::of_folder(so_far));
-        let (submission, remarks) =
-            client.upload_with_notes(self.draft.clone(), self.choose_uuid()?, &mut report)?;
+        let (submission, remarks) = self.job.upload(&client, self.choose_uuid()?, &mut report)?;
         notes.push(Code::Upload, remarks);
         let reuse = match self.identity {
             Identity::Random | Identity::Given(_) => None,

@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use node::text::first_few;
 use proto::description::{
     IN_START_FOLDER, JobDescription, Labels, Options, Program, Runtime, SCRIPTS_VARIABLE, Start,
-    substitute,
 };
 use proto::ids::FileId;
+use template::substitute;
 
 use crate::files::source::plan_file;
 
@@ -28,17 +28,17 @@ const SETTINGS_EXTENSIONS: [&str; 8] =
 const OF_THE_SYSTEM: [&str; 8] = ["/usr", "/bin", "/sbin", "/lib", "/etc", "/dev", "/proc", "/sys"];
 
 /// The bytes of a script in which paths and variables are looked for.
-pub(crate) const SCRIPT_BYTES: u64 = 1 << 20;
+pub const SCRIPT_BYTES: u64 = 1 << 20;
 
 /// The most arguments of single tasks whose paths are looked up on this machine.
 const SEARCHED_ARGUMENTS: usize = 100_000;
 
 /// The variables with a task's number.
-pub(crate) const NUMBERS: [&str; 2] = ["REMUDA_INDEX", "REMUDA_TASK"];
+pub const NUMBERS: [&str; 2] = ["REMUDA_INDEX", "REMUDA_TASK"];
 
 /// The paths of this machine that a command names, itself or through its scripts.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct NamedFiles {
+pub struct NamedFiles {
     /// The local folder of which tasks have a copy, or in which they run.
     start: Option<PathBuf>,
     /// The scripts that have been read.
@@ -48,7 +48,7 @@ pub(crate) struct NamedFiles {
     /// All absolute paths.
     outside: BTreeSet<PathBuf>,
     /// True if the command or a script has `REMUDA_LINE`.
-    pub(crate) reads_line: bool,
+    pub reads_line: bool,
 }
 
 /// Reads the program of a job that runs in a local folder. An earlier job may still have to make it.
@@ -66,7 +66,7 @@ pub fn program_in_place(runtime: &Runtime, start: &Start) -> Option<FileId> {
 
 impl NamedFiles {
     /// `script` is the one that the job carries, if any.
-    pub(crate) fn of(job: &JobDescription, script: &[u8], start: Option<&[u8]>) -> NamedFiles {
+    pub fn of(job: &JobDescription, script: &[u8], start: Option<&[u8]>) -> NamedFiles {
         let start = start.map(|it| path_of(it).to_owned());
         let mut all = NamedFiles { start, ..NamedFiles::default() };
         let Runtime::Command { program, arguments } = &job.runtime else { return all };
@@ -82,7 +82,7 @@ impl NamedFiles {
     }
 
     /// Adds the paths that a local script or file of settings names, although the job carries that file itself.
-    pub(crate) fn add_carried(&mut self, path: &Path) {
+    pub fn add_carried(&mut self, path: &Path) {
         let has_settings =
             path.extension().is_some_and(|it| SETTINGS_EXTENSIONS.iter().any(|known| it == *known));
         if is_script(path) && self.read.insert(path.to_owned()) {
@@ -97,7 +97,7 @@ impl NamedFiles {
 
     /// Adds the first paths that the arguments of single tasks name. They do not count, because the
     /// other tasks name others.
-    pub(crate) fn add_example(&mut self, arguments: impl Iterator<Item = Vec<u8>>) {
+    pub fn add_example(&mut self, arguments: impl Iterator<Item = Vec<u8>>) {
         let may_be_absolute =
             |text: &Vec<u8>| words(text).any(|it| it.contains(&b'/') && b"/~$-".contains(&it[0]));
         let mut found = NamedFiles::default();
@@ -166,7 +166,7 @@ impl NamedFiles {
 
     /// Returns the variable that makes the programs a part of a job. The time of the last change counts
     /// too: tasks may have run an edit that was taken back since.
-    pub(crate) fn variable(&self) -> Option<(String, String)> {
+    pub fn variable(&self) -> Option<(String, String)> {
         let state = |path: &PathBuf| {
             let file = plan_file(path).ok()?.file;
             let now = path.metadata().ok()?;
@@ -178,7 +178,7 @@ impl NamedFiles {
     }
 
     /// Returns the note for a user who gets old results.
-    pub(crate) fn caveat(&self) -> Option<String> {
+    pub fn caveat(&self) -> Option<String> {
         let paths = Vec::from_iter(self.outside.iter().map(|it| it.display().to_string()));
         (!paths.is_empty()).then(|| {
             format!(
@@ -191,7 +191,7 @@ impl NamedFiles {
 }
 
 /// Returns the local folder of `--workdir` or `--in-place`.
-pub(crate) fn local_start<'a>(options: &'a Options, labels: &'a Labels) -> Option<&'a [u8]> {
+pub fn local_start<'a>(options: &'a Options, labels: &'a Labels) -> Option<&'a [u8]> {
     if let Start::InPlace(folder) = &options.start {
         Some(folder)
     } else {
@@ -204,29 +204,29 @@ fn ends_word(byte: &u8) -> bool {
 }
 
 /// Splits a text roughly as a shell would.
-pub(crate) fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(ends_word).filter(|it| !it.is_empty())
 }
 
-pub(crate) fn has(text: &[u8], word: &str) -> bool {
+pub fn has(text: &[u8], word: &str) -> bool {
     text.windows(word.len()).any(|it| it == word.as_bytes())
 }
 
 /// Returns the name of a variable with the task's number, if a text has one.
-pub(crate) fn number_in(text: &[u8]) -> Option<&'static str> {
+pub fn number_in(text: &[u8]) -> Option<&'static str> {
     NUMBERS.into_iter().find(|it| has(text, it))
 }
 
-pub(crate) fn has_name_of_script(path: &Path) -> bool {
+pub fn has_name_of_script(path: &Path) -> bool {
     path.extension().is_some_and(|it| SCRIPT_EXTENSIONS.iter().any(|known| it == *known))
 }
 
 /// Returns the text of a local program, if that is a script.
-pub(crate) fn script_at(path: &Path) -> Vec<u8> {
+pub fn script_at(path: &Path) -> Vec<u8> {
     if is_script(path) { start_of(path, SCRIPT_BYTES) } else { Vec::new() }
 }
 
-pub(crate) fn path_of(bytes: &[u8]) -> &Path {
+pub fn path_of(bytes: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(bytes))
 }
 
@@ -235,7 +235,7 @@ fn is_script(path: &Path) -> bool {
 }
 
 /// Returns the first bytes of a file, or none if it cannot be read. Opening a pipe would block.
-pub(crate) fn start_of(path: &Path, bytes: u64) -> Vec<u8> {
+pub fn start_of(path: &Path, bytes: u64) -> Vec<u8> {
     let mut start = Vec::new();
     if path.is_file() {
         _ = File::open(path).and_then(|it| it.take(bytes).read_to_end(&mut start));

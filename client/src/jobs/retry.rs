@@ -30,7 +30,7 @@ const RUNS: usize = 400_000;
 const _: () = assert!(10 * RUNS < limits::DESCRIPTION_FILE_BYTES);
 
 /// The warning for `--in-place --only-changed`.
-pub(crate) const EARLIER_FILES: &str = "with --in-place, --only-changed leaves out the files of \
+pub const EARLIER_FILES: &str = "with --in-place, --only-changed leaves out the files of \
                                         an earlier attempt, unless the task writes them again";
 
 const OPEN_RETRY: &str = "an earlier retry goes on, so two attempts may write into the folder of \
@@ -54,8 +54,8 @@ pub struct RetryDraft {
     pub options: Options,
     /// Remarks for the user.
     pub notes: Vec<String>,
-    pub(crate) script: Vec<u8>,
-    pub(crate) labels: Labels,
+    pub script: Vec<u8>,
+    pub labels: Labels,
     first: JobId,
     task_count: u64,
     stored_round: u64,

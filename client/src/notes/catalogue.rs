@@ -42,8 +42,6 @@ catalogue! {
         ScriptText = "script_text",
         /// A `#REMUDA` line is not read, or a line is meant for another scheduler.
         Directives = "directives",
-        /// A placeholder stands in program text, where its value is read as code.
-        PlaceholderInCode = "placeholder_in_code",
         /// A command of `submit` is written as for `remuda run` or GNU parallel.
         HabitOfRun = "habit_of_run",
         /// Tasks find another program of that name than you do.

@@ -15,8 +15,8 @@ use uuid::Uuid;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::files::named_files::program_in_place;
+use crate::jobs::submission::{TOO_LONG, of_pointer};
 use crate::logic::files::FilePlanner;
-use crate::upload::{TOO_LONG, of_pointer};
 
 const NAMESPACE_OF_MAPS: Uuid = Uuid::from_u128(0x7c0f0b5e_52f4_4d0b_9a53_1f6f0d7c2e91);
 

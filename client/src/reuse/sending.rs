@@ -11,8 +11,8 @@ use super::jobs::NewJob;
 use super::plan::{Action, EarlierJobs, ReuseBy, ReusePlan};
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
+use crate::jobs::submission::{TOO_LONG, of_pointer};
 use crate::logic::jobs::{Request, Submission};
-use crate::upload::{TOO_LONG, of_pointer};
 
 /// What a new job may take of earlier ones.
 #[derive(Clone, Debug)]

@@ -15,10 +15,11 @@ use super::identity::{has_one_cpu, remove_single_thread};
 use super::plan::{Decision, TaskPlan};
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
+use crate::jobs::submission::{TOO_LONG, of_pointer};
+use crate::jobs::task_list::TaskList;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::Lineage;
 use crate::notes::RunReason;
-use crate::upload::{TOO_LONG, TaskList, of_pointer};
 
 /// What a step's job has beyond its template.
 #[derive(Debug)]
@@ -112,7 +113,7 @@ impl Client {
         options.after_each = step.followed_jobs;
         options.releases = step.releases;
         let mut description = full.description;
-        description.lines = Some(self.put_list(step.rows)?);
+        description.lines = Some(self.put_list(&step.rows)?);
         description.inputs.push(Input::whole(KEEPING_INPUT, of_pointer(step.files)));
         let submission = self.submission_with(
             step.job,

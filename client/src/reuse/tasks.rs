@@ -20,9 +20,9 @@ use super::search::Namesakes;
 use super::usable::{Defect, has_missed_results, has_shrunk_since};
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
+use crate::jobs::task_list::JobTasks;
 use crate::logic::whole::Lineage;
 use crate::notes::{Code, Notes, RunReason};
-use crate::upload::JobTasks;
 
 const NUMBER_USED: &str =
     "they count as new, because the job seems to use {index}, $REMUDA_INDEX or $REMUDA_TASK";
@@ -67,7 +67,8 @@ impl NewJob<'_> {
     ) -> Result<TaskPlan, ClientError> {
         let NewJob { client, submission, full, .. } = self;
         let list = full.description.lines.map(|lines| client.task_list(lines)).transpose()?;
-        let tasks = JobTasks::of(&full.description, submission.task_count, list);
+        let tasks =
+            JobTasks::of(&full.description, submission.task_count, list.map(std::sync::Arc::new));
         let new = Version::of(client, full.clone(), &submission.program, &tasks)?;
         let mut trees = Trees::new(client);
         let rows_may_move = by == ReuseBy::Rows

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::JobDescription;
 use crate::ids::{FileId, JobId};
 use crate::secret::TASK_KEY;
 use crate::time::Duration;
@@ -197,7 +198,7 @@ options! {
     22 row_inputs: BTreeSet<String> => Results,
     /// True if `{input:NAME}` in an argument is the path of that input.
     23 fills_inputs: bool => Results,
-    /// True if the command has `$REMUDA_PARTS`, which workers before 0.4.0 do not set.
+    /// True in jobs of formats 4 and 5 whose command has `$REMUDA_PARTS`. It has no effect.
     24 reads_parts: bool => Results,
     /// The memory of a task that has exceeded `memory_bytes`, or 0 if it fails then.
     25 second_memory_bytes: u64 => Execution,
@@ -223,6 +224,9 @@ options! {
     34 is_preemptible: bool => Execution,
     /// For a retry that keeps checkpoints in spite of a repair: their version.
     35 checkpoint_version: Option<FileId> => Results,
+    /// True if values are quoted for their place in the command, and placeholders may take parts of them. A job
+    /// lacks it if format 5 gives the same arguments, so that it runs during an upgrade and finds earlier results.
+    36 quotes_values: bool => Results,
 }
 
 /// Returns the data format that introduced a setting.
@@ -231,7 +235,8 @@ fn format_of(number: u16) -> u32 {
         ..=12 => 2,
         13..=18 => 3,
         19..=27 => 4,
-        _ => 5,
+        28..=35 => 5,
+        _ => 6,
     }
 }
 
@@ -240,6 +245,14 @@ impl Options {
     #[must_use]
     pub fn is_software(&self, input: &str) -> bool {
         self.has_image && input == IMAGE_INPUT || self.has_conda && input == CONDA_INPUT
+    }
+
+    /// Returns the paths and patterns of a job in which workers replace placeholders.
+    pub fn path_templates<'a>(&'a self, job: &'a JobDescription) -> impl Iterator<Item = &'a str> {
+        // The `{index}` by which a task finds the file of its row is not the user's.
+        let inputs = job.inputs.iter().filter(|input| !self.row_inputs.contains(&input.name));
+        let of_results = self.results.iter().map(|input| &input.path);
+        inputs.map(|input| &input.entry).chain(of_results).chain(&job.outputs).map(String::as_str)
     }
 
     /// Returns the size of memory that an attempt has.

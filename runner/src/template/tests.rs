@@ -121,15 +121,15 @@ fn the_word_around_a_placeholder_is_repeated_for_each_item() {
 }
 
 #[test]
-fn other_interpreters_get_a_warning_only_for_a_value_that_could_harm() {
-    let warns = |typed: &[&str], value: &[u8]| filled(typed, &[value]).unwrap().warning.is_some();
+fn other_interpreters_refuse_only_a_value_that_could_run() {
+    let refuses = |typed: &[&str], value: &[u8]| filled(typed, &[value]).is_err();
     assert!(
-        warns(&["python3", "-c", "open('{}')"], b"it's")
-            && warns(&["awk 'BEGIN { print \"{}\" }'"], b"\"")
+        refuses(&["python3", "-c", "open('{}')"], b"it's")
+            && refuses(&["awk 'BEGIN { print \"{}\" }'"], b"\"")
     );
-    assert!(!warns(&["python3", "-c", "open('{}')"], b"a b"));
+    assert!(!refuses(&["python3", "-c", "open('{}')"], b"a b"));
     assert!(
-        !warns(&["sed", "-i", "s/a/b/"], b"it's") && !warns(&["awk -v f={} 1 {} >{}"], b"it's")
+        !refuses(&["sed", "-i", "s/a/b/"], b"it's") && !refuses(&["awk -v f={} 1 {} >{}"], b"it's")
     );
 }
 
@@ -230,8 +230,8 @@ fn each_way_into_a_further_shell_warns_of_a_harmful_value() {
         r#"f={}; bash -c "echo \"$f\"""#,
         r#"line="echo {}"; script -qc "$line" log"#,
     ] {
-        assert!(filled(&[text], &[b"a;b"]).unwrap().warning.is_some(), "{text}");
-        assert_eq!(filled(&[text], &[b"ab"]).unwrap().warning, None, "{text}");
+        assert!(filled(&[text], &[b"a;b"]).is_err(), "{text}");
+        assert!(filled(&[text], &[b"ab"]).is_ok(), "{text}");
     }
     for text in [
         "eval \"$(hook)\"; echo {}",
@@ -243,7 +243,7 @@ fn each_way_into_a_further_shell_warns_of_a_harmful_value() {
         r#"f={}; eval "$($HOME/conda hook)""#,
         r#"f={}; sh -c "cat \$1" _ "$f""#,
     ] {
-        assert_eq!(filled(&[text], &[b"a;b"]).unwrap().warning, None, "{text}");
+        assert!(filled(&[text], &[b"a;b"]).is_ok(), "{text}");
     }
 }
 
@@ -264,9 +264,9 @@ fn a_blank_or_wildcard_warns_only_where_a_further_shell_would_split_or_expand_it
         (&["echo \"rm '{}'\" | sh"], false),
         (&["python3", "-c", "print('{}')"], false),
     ];
-    for (typed, warns) in cases {
+    for (typed, refuses) in cases {
         for value in [&b"a b"[..], b"a*"] {
-            assert_eq!(filled(typed, &[value]).unwrap().warning.is_some(), warns, "{typed:?}");
+            assert_eq!(filled(typed, &[value]).is_err(), refuses, "{typed:?}");
         }
     }
 }

@@ -25,11 +25,14 @@ impl Place {
             "eval" | "watch" => operand_count > 0,
             _ => false,
         };
-        // A value at the start of the code is meant as code.
         let is_split = SHELL_STARTERS.split(' ').any(|name| name == program)
-            && (follows_code || !open.is_empty())
             && Place::after(open).is(Quoting::Bare);
-        Place { layers: Vec::new(), interpreter: Some(program), is_split }
+        Place {
+            layers: Vec::new(),
+            interpreter: Some(program),
+            is_split,
+            begins_code: open.is_empty() && !follows_code,
+        }
     }
 }
 

@@ -1,8 +1,9 @@
 //! Finds the values of one task's placeholders.
 
-use proto::description::{Input, JobDescription, Options, PATH_BYTES, PlaceholderValues};
+use proto::description::{Input, JobDescription, Options, PATH_BYTES};
 use proto::ids::TaskIndex;
 use proto::status::Cause;
+use template::PlaceholderValues;
 
 use super::InputError;
 
@@ -13,7 +14,7 @@ pub(crate) fn values(
     origin: TaskIndex,
     line: Option<Vec<u8>>,
 ) -> Result<PlaceholderValues, InputError> {
-    let values = PlaceholderValues::new(options.columns.as_deref(), job.array.number(origin), line);
+    let values = PlaceholderValues::new(options, job.array.number(origin), line);
     if values.line.as_ref().is_some_and(|line| line.contains(&0)) {
         let text = format!("line {} contains a NUL byte, which no argument can", origin.0 + 1);
         return Err(InputError::Job(Cause::InputFailed, text));

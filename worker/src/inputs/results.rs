@@ -12,10 +12,11 @@ use std::sync::Arc;
 
 use client::{ClientError, CutStreams, Lineage, ResultReader, ResultTree, Selection};
 use mount::ResolvedInput;
-use proto::description::{PATH_BYTES, PlaceholderValues};
+use proto::description::PATH_BYTES;
 use proto::ids::TaskIndex;
 use proto::status::Cause;
 use proto::tree::{ModificationTime, TreeError};
+use template::PlaceholderValues;
 
 use super::dates::Dates;
 use super::error::{InputError, refused};

@@ -7,9 +7,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use proto::description::{Input, PlaceholderValues};
+use proto::description::Input;
 use proto::ids::TaskIndex;
 use proto::tree::ModificationTime;
+use template::PlaceholderValues;
 
 use super::cancel::Cancel;
 use super::copy::{copy, give};

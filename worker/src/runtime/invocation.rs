@@ -11,12 +11,13 @@ use client::find;
 use node::clock::time_of_day;
 use proto::description::{
     ALL_CPUS, DEFAULT_CPU_MILLI, DEFAULT_UMASK, FOR_GET_VARIABLE, IN_START_FOLDER,
-    NUMBERING_VARIABLE, PlaceholderValues, Program, Runtime as RuntimeKind, SLOT_VARIABLE,
-    STDIN_INPUT, THREADS_VARIABLE, UMASK_VARIABLE, memory_variable,
+    NUMBERING_VARIABLE, Program, Runtime as RuntimeKind, SLOT_VARIABLE, STDIN_INPUT,
+    THREADS_VARIABLE, UMASK_VARIABLE, memory_variable,
 };
 use proto::flow::SearchPath;
 use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
+use template::PlaceholderValues;
 
 use super::cancel::Cancel;
 use super::context::RuntimeContext;
@@ -75,8 +76,8 @@ pub(super) struct Invocation<'a> {
 impl Invocation<'_> {
     /// Builds the command to start.
     pub(super) fn command(&self) -> Result<Command, RunError> {
-        let RuntimeKind::Command { program, arguments } = &self.task.spec.description.runtime
-        else {
+        let runtime = &self.task.spec.description.runtime;
+        let RuntimeKind::Command { program, .. } = runtime else {
             unreachable!("the description selects the runtime");
         };
         let mut environment = shared_environment(self.folder, self.context, self.software);
@@ -116,29 +117,13 @@ impl Invocation<'_> {
                 unreachable!("a program that the job brought is prepared before")
             }
         };
-        let mut space = ARGUMENTS_BYTES;
-        let mut filled = Vec::with_capacity(arguments.len());
-        for argument in self.step_arguments.unwrap_or(arguments) {
-            let argument = match self.step_arguments {
-                Some(_) => (argument.len() <= space).then(|| argument.clone()),
-                None => self.places.fill(argument, space),
-            };
-            let argument = argument.ok_or_else(|| {
-                let text = "with {line} and {index} put in, the arguments take more than 6 MiB, \
-                            which is more than Linux takes";
-                RunError::Task(Cause::NotStarted, text.to_owned())
-            })?;
-            if argument.len() > ARGUMENT_BYTES {
-                let number = filled.len() + 1;
-                let bytes = argument.len();
-                let text = format!(
-                    "argument {number} has {bytes} bytes, and Linux takes {ARGUMENT_BYTES}"
-                );
-                return Err(RunError::Task(Cause::NotStarted, text));
-            }
-            space -= argument.len();
-            filled.push(argument);
-        }
+        let filled = match self.step_arguments {
+            Some(arguments) => Ok(arguments.to_vec()),
+            None => self.places.fill_arguments(&runtime.words(), ARGUMENTS_BYTES),
+        };
+        let filled = filled
+            .and_then(|arguments| check_lengths(&arguments).map(|()| arguments))
+            .map_err(|why| RunError::Task(Cause::NotStarted, why))?;
         let stdin =
             self.task.spec.options.has_stdin.then(|| into_bytes(self.inputs.join(STDIN_INPUT)));
         let folder = into_bytes(self.start.to_owned());
@@ -227,6 +212,19 @@ impl Invocation<'_> {
             }
             _ => (name, value),
         }
+    }
+}
+
+fn check_lengths(arguments: &[Vec<u8>]) -> Result<(), String> {
+    if arguments.iter().map(Vec::len).sum::<usize>() > ARGUMENTS_BYTES {
+        return Err("with their values, the arguments are longer than Linux takes".to_owned());
+    }
+    match arguments.iter().zip(1..).find(|(argument, _)| argument.len() > ARGUMENT_BYTES) {
+        Some((argument, number)) => Err(format!(
+            "argument {number} has {} bytes, and Linux takes {ARGUMENT_BYTES}",
+            argument.len()
+        )),
+        None => Ok(()),
     }
 }
 

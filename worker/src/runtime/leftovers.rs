@@ -17,10 +17,11 @@ use client::{Code, write_notice};
 use node::clock::time_of_day;
 use node::descriptors::path_of;
 use parking_lot::Mutex;
-use proto::description::{ALL_VISIBLE, FOR_GET_VARIABLE, PlaceholderValues};
+use proto::description::{ALL_VISIBLE, FOR_GET_VARIABLE};
 use proto::ids::JobId;
 use proto::limits::TREE_DEPTH;
 use rustix::fs::OFlags;
+use template::PlaceholderValues;
 use template::pattern::Pattern;
 
 use super::folder::OUTPUTS;
@@ -84,7 +85,7 @@ impl Leftovers {
         }
         let hidden =
             |(_, value): (&str, &[u8])| [b".", value.strip_prefix(b".").unwrap_or(value)].concat();
-        let values = patterns.into_iter().flat_map(|_| values.places());
+        let values = patterns.into_iter().flat_map(|_| values.iter());
         Leftovers {
             own_names: values.map(hidden).filter(|name| name != b".").collect(),
             job: spec.job,

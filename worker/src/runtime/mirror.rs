@@ -12,11 +12,12 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use proto::description::{InputSource, MIRROR_ROOT, PlaceholderValues, WORKDIR_INPUT};
+use proto::description::{InputSource, MIRROR_ROOT, WORKDIR_INPUT};
 use proto::mirror::{PARTIAL_FOLDERS_COLUMN, REPORT_OUTPUT, partial_folders};
 use proto::status::Cause;
 use proto::tree::ModificationTime;
 use rustix::fs::OFlags;
+use template::PlaceholderValues;
 
 use super::cancel::Cancel;
 use super::error::RunError;
@@ -106,8 +107,7 @@ impl Mirror {
 
     /// Begins to watch the folders that the task's row names as sent in part.
     pub(super) fn watch_listings(&mut self, values: &PlaceholderValues) -> io::Result<()> {
-        let placeholder = format!("{{{PARTIAL_FOLDERS_COLUMN}}}");
-        let column = values.places().into_iter().find(|(name, _)| *name == placeholder);
+        let column = values.iter().find(|(name, _)| *name == PARTIAL_FOLDERS_COLUMN);
         if let Some((_, column)) = column {
             self.listings = ListingWatch::start(&self.root, partial_folders(column))?;
         }

@@ -1,14 +1,15 @@
 //! Fills the placeholders in a pattern of `--output`.
 
-use proto::description::{PATH_BYTES, substitute};
+use proto::description::PATH_BYTES;
 use template::pattern::escape;
+use template::substitute;
 
 /// Puts a task's values into the text of a pattern, so that they match only themselves. The error
 /// is a message for the user.
-pub(super) fn fill(text: &str, places: &[(&str, &[u8])]) -> Result<String, String> {
+pub(super) fn fill(text: &str, places: &[(String, Vec<u8>)]) -> Result<String, String> {
     let escaped: Vec<String> = places.iter().map(|(_, value)| escape(value)).collect();
     let places: Vec<_> =
-        places.iter().zip(&escaped).map(|(it, value)| (it.0, value.as_bytes())).collect();
+        places.iter().zip(&escaped).map(|(it, value)| (&*it.0, value.as_bytes())).collect();
     let filled = substitute(text.as_bytes(), &places, 2 * PATH_BYTES);
     let filled = filled.ok_or_else(|| format!("--output {text} is too long for this task"))?;
     let filled = String::from_utf8_lossy(&filled);
@@ -29,7 +30,7 @@ mod tests {
 
     #[test]
     fn values_match_only_themselves_and_stay_inside() {
-        let filled = |value: &[u8]| fill("{line}/*.bam", &[("{line}", value)]);
+        let filled = |value: &[u8]| fill("{line}/*.bam", &[("{line}".into(), value.into())]);
         for value in [&b"a"[..], b"*", b"**", b"?", b"[x]", b"{x,y}", b"\\x", b".a/b c", b"\xff"] {
             let pattern = Pattern::new(&filled(value).unwrap());
             assert!(pattern.matches(&[value, b"/1.bam"].concat()), "{pattern:?}");

@@ -5,8 +5,8 @@
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use proto::description::{PlaceholderValues, input_placeholder};
 use rustix::process::geteuid;
+use template::PlaceholderValues;
 
 use super::folder::TaskFolder;
 use crate::inputs::{JobInputs, NamedPath};
@@ -44,7 +44,7 @@ impl PerTaskInputs {
                 None if spec.options.row_inputs.contains(name) => PathBuf::new(),
                 None => inputs.join(name),
             };
-            places.add(input_placeholder(name), path.into_os_string().into_vec());
+            places.add(format!("input:{name}"), path.into_os_string().into_vec());
         }
     }
 

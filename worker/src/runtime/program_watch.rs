@@ -25,7 +25,10 @@ impl ProgramWatch {
         let Some(wanted) = wanted.filter(|_| is_shared) else { return false };
         let now = rustix::fs::stat(path).ok().map(|found| (spec.job, Stamp::of(&found)));
         if now.is_none() || now != self.looked_at {
-            let found = client::program_in_place(&spec.description.runtime, &spec.options.start);
+            let found = client::named_files::program_in_place(
+                &spec.description.runtime,
+                &spec.options.start,
+            );
             (self.looked_at, self.differs) =
                 (now, found.is_some_and(|file| file.to_string() != wanted));
         }

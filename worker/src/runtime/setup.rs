@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::{Code, Notes};
-use proto::description::PlaceholderValues;
 use proto::flow::INPUTS_FOLDER;
+use template::PlaceholderValues;
 
 use super::attachment::Attachment;
 use super::cancel::Cancel;
@@ -90,7 +90,7 @@ impl Setup {
         if let Some(step) = &mut stage.sources.step {
             stage.mounted.extend(step.provide(&context.inputs, &context.client, folder, dates)?);
             stage.sources.inputs.push(step.root.clone());
-            arguments = Some(step.arguments(description, folder)?);
+            arguments = Some(step.arguments(description, options, folder)?);
             inputs = folder.scratch().join(INPUTS_FOLDER);
         } else if let Some(view) = view {
             let search = InputSearch {

@@ -8,8 +8,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use node::clock::{Clock, time_of_day};
-use proto::description::{PlaceholderValues, STDIN_INPUT, Start, WORKDIR_INPUT};
+use proto::description::{STDIN_INPUT, Start, WORKDIR_INPUT};
 use proto::status::Cause;
+use template::PlaceholderValues;
 
 use super::cancel::Cancel;
 use super::error::RunError;
@@ -95,13 +96,14 @@ impl Stage {
         values: &PlaceholderValues,
     ) -> Result<(), RunError> {
         let of_step = self.sources.step.as_ref().map(StepTask::placeholders);
-        let values = match &of_step {
-            Some(values) => values.iter().map(|(name, value)| (name.as_str(), *value)).collect(),
-            None if spec.options.fills_outputs => values.places(),
-            None => return Ok(()),
+        if of_step.is_none() && !spec.options.fills_outputs {
+            return Ok(());
+        }
+        let fill = |given: &String| match &of_step {
+            Some(places) => pattern::fill(given, places),
+            None => pattern::fill(given, &values.places_in(given.as_bytes())),
         };
-        let filled: Result<_, _> =
-            self.sources.given.iter().map(|given| pattern::fill(given, &values)).collect();
+        let filled: Result<_, _> = self.sources.given.iter().map(fill).collect();
         self.sources.patterns =
             filled.map_err(|error| RunError::Task(Cause::OutputFailed, error))?;
         Ok(())

@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use client::{Client, Selection};
-use proto::description::{JobDescription, Program, Runtime};
+use proto::description::{JobDescription, Options};
 use proto::flow::{InputKind, Outcome, Report, Skip, StepRules};
 use proto::ids::FileId;
 use proto::ids::TaskIndex;
@@ -17,7 +17,7 @@ use proto::limits::ARGUMENT_BYTES;
 use proto::segment::Output;
 use proto::status::{Cause, OutputKind};
 use proto::time::Duration;
-use template::placeholders::fill_arguments;
+use template::command::{Filling, fill_arguments};
 
 use super::cancel::Cancel;
 use super::folder::TaskFolder;
@@ -126,10 +126,10 @@ impl StepTask {
     }
 
     /// Returns the values for the patterns of outputs. A task's number and its whole row do not reach it.
-    pub(super) fn placeholders(&self) -> Vec<(String, &[u8])> {
+    pub(super) fn placeholders(&self) -> Vec<(String, Vec<u8>)> {
         self.values
             .iter()
-            .filter_map(|(name, values)| Some((format!("{{{name}}}"), values.first()?.as_slice())))
+            .filter_map(|(name, values)| Some((format!("{{{name}}}"), values.first()?.clone())))
             .collect()
     }
 
@@ -191,18 +191,16 @@ impl StepTask {
     pub(super) fn arguments(
         &self,
         job: &JobDescription,
+        options: &Options,
         folder: &TaskFolder,
     ) -> Result<Vec<Vec<u8>>, InputError> {
-        let Runtime::Command { program, arguments } = &job.runtime else { return Ok(Vec::new()) };
-        let name = if let Program::Path(path) = program { path.clone() } else { Vec::new() };
-        let words = [&name]
-            .into_iter()
-            .chain(arguments)
-            .map(|word| String::from_utf8_lossy(word).into_owned());
-        let mut filled = fill_arguments(&Vec::from_iter(words), &self.values).map_err(invalid)?;
+        let words = job.runtime.words();
+        let lookup = |name: &str| Some(self.values.get(name)?.iter().map(Vec::as_slice).collect());
+        let filling = if options.quotes_values { Filling::Current } else { Filling::StepOfFormat5 };
+        let mut filled = fill_arguments(&words, &lookup, filling).map_err(invalid)?;
         // With the paths of many rows, the text for a shell outgrows what Linux takes as one argument.
         if let [.., flag, text] = &mut filled[..]
-            && name == b"bash"
+            && words[0] == b"bash"
             && flag == b"-c"
             && text.len() > ARGUMENT_BYTES
         {

@@ -17,8 +17,8 @@ use serde::Serialize;
 use super::jobs::JobStatus;
 use crate::blocking::{Cluster, Job};
 use crate::error::Result;
-use crate::file_rows::{has_file_columns, with_file_placeholder};
 use crate::options::Settings;
+use crate::rows::{has_file_columns, with_file_placeholder};
 use crate::view::numbers::seconds;
 use crate::view::text::short_line;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::{Code, DraftInput, DraftProgram, InputFrom, LinesFrom, Notes, Survey, Tasks, Work};
+use client::{Code, Extent, InputFrom, Notes};
 use proto::description::{
     ALL_CPUS, CONDA_INPUT, DEFAULT_GRACE, FOR_GET_VARIABLE, IMAGE_INPUT, IN_START_FOLDER,
     STDIN_INPUT, Start, UMASK_VARIABLE, WORKDIR_INPUT,
@@ -13,9 +13,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::error::Result;
-use crate::file_rows::has_file_columns;
 use crate::options::Settings;
-use crate::submission::{CheckedCommand, Needed, PendingSource};
+use crate::rows::has_file_columns;
+use crate::submission::{
+    CheckedCommand, JobInput, Needed, Origin, PlannedLines, ProgramFrom, Sizes, Work,
+};
 use crate::view::numbers::seconds;
 use crate::view::words::ProgramOrigin;
 
@@ -157,18 +159,10 @@ impl CheckedCommand {
             Needed::Job(job) => job.to_string(),
             Needed::Step(position) => names[position].clone(),
         };
-        let (mut survey, remarks) = self.draft.survey_with_notes()?;
-        for (position, input) in &self.pending {
-            let extent = if let PendingSource::Rows(rows) = &input.source {
-                Some(rows.extent)
-            } else {
-                None
-            };
-            survey.inputs.insert(*position, extent);
-        }
+        let (sizes, remarks) = self.job.sizes()?;
         let mut notes = self.notes.clone();
         notes.push(Code::Upload, remarks.iter().map(|text| self.front_end.spell(text)));
-        let plan = plan(self, &survey, &notes, name_of);
+        let plan = plan(self, &sizes, &notes, name_of);
         Ok(Plan { first_commands: self.first_commands()?, ..plan })
     }
 
@@ -176,24 +170,27 @@ impl CheckedCommand {
         const SHOWN: usize = 3;
         /// A longer list is not read into memory for this.
         const LISTED_TASKS: u64 = 1_000_000;
-        let Work::Command { program, arguments } = &self.draft.draft().work else {
+        let Work::Command { program, arguments } = &self.job.work else {
             return Ok(Vec::new());
         };
         if self.task_count() > LISTED_TASKS || !arguments.iter().any(|word| word.contains(&b'{')) {
             return Ok(Vec::new());
         }
-        let tasks = self.draft.tasks()?;
+        let tasks = self.job.tasks()?;
         let command_at = |origin| {
-            let mut values = tasks.values(origin, self.draft.options().columns.as_deref());
-            if has_file_columns(&self.draft.labels().header) {
+            let mut values = tasks.values(origin, &self.job.options);
+            if has_file_columns(&self.job.labels.header) {
                 let name =
                     tasks.at_origin(origin).1.and_then(|row| row.split(|byte| *byte == 0).nth(1));
                 // Only the worker knows the folder of its copy.
-                values.add("{input:file}".to_owned(), [b".../", name.unwrap_or_default()].concat());
+                values.add("input:file", [b".../", name.unwrap_or_default()].concat());
             }
-            let words =
-                Vec::from_iter(arguments.iter().filter_map(|word| values.fill(word, usize::MAX)));
-            format!("{} {}", describe(program).0, crate::view::command_line(&words))
+            match values.fill_arguments(&self.job.work.runtime().words(), usize::MAX) {
+                Ok(words) => {
+                    format!("{} {}", describe(program).0, crate::view::command_line(&words))
+                }
+                Err(why) => format!("# this task will fail: {why}"),
+            }
         };
         Ok(tasks.origins.iter().cloned().flatten().take(SHOWN).map(command_at).collect())
     }
@@ -201,9 +198,9 @@ impl CheckedCommand {
 
 type NameOf<'a> = &'a dyn Fn(Needed) -> String;
 
-fn plan(command: &CheckedCommand, survey: &Survey, notes: &Notes, name_of: NameOf<'_>) -> Plan {
-    let draft = &command.draft;
-    let options = command.draft.options();
+fn plan(command: &CheckedCommand, sizes: &Sizes, notes: &Notes, name_of: NameOf<'_>) -> Plan {
+    let job = &command.job;
+    let options = &command.job.options;
     let after = |is_any_end| {
         command
             .dependencies
@@ -213,26 +210,26 @@ fn plan(command: &CheckedCommand, survey: &Survey, notes: &Notes, name_of: NameO
             .map(|it| name_of(it.job))
             .collect()
     };
-    let files = file_inputs(command, survey);
+    let files = file_inputs(command, sizes);
     let own = |name: &str| Some(files.iter().find(|input| input.name == name)?.source.clone());
-    let settings = draft.settings();
-    let whole = survey.whole();
-    let (program, arguments) = match &draft.draft().work {
+    let settings = &job.settings;
+    let whole = sizes.total();
+    let (program, arguments) = match &job.work {
         Work::Noop(_) => (None, Vec::new()),
         Work::Command { program, arguments } => {
             (Some(describe(program)), arguments.iter().map(|it| lossy(it)).collect())
         }
     };
     let (program, program_from) = program.unzip();
-    let (array, lines_file) = match &draft.draft().tasks {
-        Tasks::Array { array, .. } => (Some(array), None),
-        Tasks::EachLine(LinesFrom::Local(path)) => (None, Some(path.clone())),
-        Tasks::EachLine(LinesFrom::Memory(_)) => (None, None),
+    let (array, lines_file) = match &job.lines {
+        None => (Some(settings.array), None),
+        Some(PlannedLines::Local { path, .. }) => (None, Some(path.clone())),
+        Some(PlannedLines::Memory(_)) => (None, None),
     };
     let (first_index, step) = array.map(|it| (it.first, it.step)).unzip();
     Plan {
         name: settings.name.clone(),
-        tasks: draft.task_count(),
+        tasks: job.task_count,
         first_index,
         step,
         program,
@@ -244,7 +241,11 @@ fn plan(command: &CheckedCommand, survey: &Survey, notes: &Notes, name_of: NameO
         environment: settings
             .environment
             .iter()
-            .filter(|it| it.0 != UMASK_VARIABLE && it.0 != FOR_GET_VARIABLE)
+            .filter(|it| {
+                it.0 != UMASK_VARIABLE
+                    && it.0 != FOR_GET_VARIABLE
+                    && it.0 != proto::description::REAL_INPUTS_VARIABLE
+            })
             .cloned()
             .chain(options.byte_variables.iter().map(|(name, value)| (name.clone(), lossy(value))))
             .collect(),
@@ -284,7 +285,7 @@ fn plan(command: &CheckedCommand, survey: &Survey, notes: &Notes, name_of: NameO
         options: Settings::of(settings, options),
         upload_files: whole.files,
         upload_bytes: whole.bytes,
-        program_bytes: survey.program.map(|it| it.bytes),
+        program_bytes: sizes.program.map(|it| it.bytes),
         lines_file,
         first_commands: Vec::new(),
         tasks_to_run: None,
@@ -293,42 +294,26 @@ fn plan(command: &CheckedCommand, survey: &Survey, notes: &Notes, name_of: NameO
     }
 }
 
-fn describe(program: &DraftProgram) -> (String, ProgramOrigin) {
+fn describe(program: &ProgramFrom) -> (String, ProgramOrigin) {
     match program {
-        DraftProgram::Installed(path) => match path.strip_prefix(IN_START_FOLDER) {
+        ProgramFrom::Installed(path) => match path.strip_prefix(IN_START_FOLDER) {
             Some(inside) => (format!("./{}", lossy(inside)), ProgramOrigin::Worker),
             None => (lossy(path), ProgramOrigin::Worker),
         },
-        DraftProgram::Local(path) => (path.display().to_string(), ProgramOrigin::Upload),
-        DraftProgram::Script(_) => ("script".to_owned(), ProgramOrigin::Script),
+        ProgramFrom::Local(path) => (path.display().to_string(), ProgramOrigin::Upload),
+        ProgramFrom::Script(_) => ("script".to_owned(), ProgramOrigin::Script),
     }
 }
 
 /// Returns all inputs but the results of jobs.
-fn file_inputs(command: &CheckedCommand, survey: &Survey) -> Vec<PlannedInput> {
-    let unmeasured = |name: &str, source| PlannedInput {
-        name: name.to_owned(),
-        source,
-        files: None,
-        bytes: None,
+fn file_inputs(command: &CheckedCommand, sizes: &Sizes) -> Vec<PlannedInput> {
+    let planned = |(input, extent): (&JobInput, &Option<Extent>)| PlannedInput {
+        name: input.name.clone(),
+        source: source(input),
+        files: extent.map(|extent| extent.files),
+        bytes: extent.map(|extent| extent.bytes),
     };
-    let mut inputs = Vec::from_iter(
-        command.draft.draft().inputs.iter().map(|input| unmeasured(&input.name, source(input))),
-    );
-    for (position, input) in &command.pending {
-        let source = match &input.source {
-            PendingSource::Import(import) => {
-                inside(import.to_string().trim_end_matches('/'), input.entry.as_bytes())
-            }
-            PendingSource::Rows(rows) => lossy(&rows.template),
-        };
-        inputs.insert(*position, unmeasured(&input.name, source));
-    }
-    for (input, extent) in inputs.iter_mut().zip(&survey.inputs) {
-        input.files = extent.map(|extent| extent.files);
-        input.bytes = extent.map(|extent| extent.bytes);
-    }
-    inputs
+    command.job.inputs.iter().zip(&sizes.inputs).map(planned).collect()
 }
 
 fn inputs(
@@ -336,7 +321,7 @@ fn inputs(
     files: &[PlannedInput],
     name_of: NameOf<'_>,
 ) -> Vec<PlannedInput> {
-    let draft = &command.draft;
+    let job = &command.job;
     let results = command.dependencies.results.iter().map(|it| PlannedInput {
         name: it.name.clone(),
         source: format!("job:{}/{}", name_of(it.job), it.path).trim_end_matches('/').to_owned(),
@@ -346,7 +331,7 @@ fn inputs(
     files
         .iter()
         .filter(|it| ![WORKDIR_INPUT, STDIN_INPUT].contains(&it.name.as_str()))
-        .filter(|it| !draft.options().is_software(&it.name))
+        .filter(|it| !job.options.is_software(&it.name))
         .cloned()
         .chain(results)
         .collect()
@@ -366,11 +351,13 @@ fn lossy(bytes: &[u8]) -> String {
 }
 
 /// Formats an input's source as the user would write it.
-fn source(input: &DraftInput) -> String {
-    let whole = match &input.from {
-        InputFrom::Local(path) => path.display().to_string(),
-        InputFrom::Name { name, path } => inside(&format!("name:{name}"), path),
-        InputFrom::File { file, path } => inside(&format!("file:{file}"), path),
+fn source(input: &JobInput) -> String {
+    let whole = match &input.origin {
+        Origin::Files(InputFrom::Local(path)) => path.display().to_string(),
+        Origin::Files(InputFrom::Name { name, path }) => inside(&format!("name:{name}"), path),
+        Origin::Files(InputFrom::File { file, path }) => inside(&format!("file:{file}"), path),
+        Origin::Import(import) => import.to_string().trim_end_matches('/').to_owned(),
+        Origin::Rows(rows) => return lossy(&rows.template),
     };
     inside(&whole, input.entry.as_bytes())
 }

@@ -78,7 +78,7 @@ impl Client {
     }
 
     /// Also gives the paths of the hidden entries and keys that are left out.
-    pub(crate) fn put_tree_naming(
+    pub fn put_tree_naming(
         &self,
         path: &Path,
         options: &FolderOptions,

@@ -84,7 +84,7 @@ impl Version<'_> {
         let Runtime::Command { arguments, .. } = &self.job.runtime else { return Ok(true) };
         let outputs = self.job.outputs.iter().map(String::as_bytes);
         let mut patterns = arguments.iter().map(Vec::as_slice).chain(outputs);
-        Ok(patterns.any(|pattern| has(pattern, "{index}"))
+        Ok(patterns.any(|pattern| has(pattern, "{index") || has(pattern, "{#}"))
             || self.tasks.list.as_ref().is_some_and(|list| number_in(&list.text).is_some())
             || mentions(&self.job, &self.options, script, &NUMBERS, trees)? != Some(false))
     }
@@ -100,7 +100,7 @@ impl Client {
     }
 
     /// Warns if the tasks of a retry read a number that differs from their first one.
-    pub(crate) fn note_of_new_numbers(&self, retry: &RetryDraft) -> Option<String> {
+    pub fn note_of_new_numbers(&self, retry: &RetryDraft) -> Option<String> {
         let tasks = &retry.description.retry.as_ref()?.tasks;
         if matches!(&tasks[..], [only] if only.start == 0) {
             return None;

@@ -8,16 +8,17 @@ use proto::description::{
     SCRIPTS_VARIABLE, WORKDIR_INPUT,
 };
 use proto::ids::JobId;
+use template::Part;
+use template::placeholders::names;
 
 use super::trees::Trees;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::files::named_files::has;
+use crate::jobs::task_list::JobTasks;
 use crate::logic::jobs::JobSelector;
 use crate::reuse::identity::{
     affecting_results, has_one_cpu, name_script_by_content, remove_single_thread,
 };
-use crate::upload::{JobTasks, placeholders};
 
 /// The part of a description that affects results, with all files named by their content.
 pub(super) struct Version<'a> {
@@ -56,9 +57,13 @@ impl<'a> Version<'a> {
         let mut job = affecting_results(job, &options);
         name_script_by_content(&mut job, script)?;
         // The columns that name files count through those files, and a repair does not list them.
-        let texts = placeholders::texts(&job, &options).join(&0);
+        let paths = options.path_templates(&job).map(|text| text.as_bytes().to_vec());
+        let texts = Vec::from_iter(paths.chain(job.runtime.words())).join(&0);
+        let texts = String::from_utf8_lossy(&texts);
+        let used =
+            BTreeSet::from_iter(names(&texts).flat_map(Part::readings).map(|(name, _)| name));
         if let Some(columns) = &mut options.columns {
-            columns.retain(|(_, name)| has(&texts, &format!("{{{name}}}")));
+            columns.retain(|(_, name)| name.is_empty() || used.contains(name.as_str()));
         }
         options.byte_variables.sort();
         options.results.sort_by(|one, other| one.name.cmp(&other.name));
@@ -95,7 +100,8 @@ impl<'a> Version<'a> {
             return Some("the program differs");
         }
         let differs = self.job.runtime != old.job.runtime
-            || self.options.fills_inputs != old.options.fills_inputs;
+            || self.options.fills_inputs != old.options.fills_inputs
+            || self.options.quotes_values != old.options.quotes_values;
         differs.then_some("the arguments differ")
     }
 
@@ -185,7 +191,7 @@ impl<'a> Version<'a> {
     /// Returns a path with the values of a task in it.
     pub(super) fn path_of(&self, task: u32, pattern: &str) -> Vec<u8> {
         let line_number = self.line_numbers.number(task.into()).unwrap_or_default();
-        let values = self.tasks.values(line_number, self.options.columns.as_deref());
+        let values = self.tasks.values(line_number, &self.options);
         values.fill(pattern.as_bytes(), PATH_BYTES).unwrap_or_default()
     }
 }

@@ -88,14 +88,12 @@ fn slots_are_shared_among_owners_by_weight() {
     let anna =
         client::Client::connect(client::find::read_cluster_file(&file).unwrap().addresses).unwrap();
     for _ in 0..300 {
-        let program = client::DraftProgram::Installed(b"sleep".to_vec());
-        let draft =
-            client::Draft::new(client::Work::Command { program, arguments: vec![b"1".to_vec()] });
-        anna.submit(
-            anna.upload(draft.check().unwrap(), client::new_job_id().unwrap(), &mut |_| {})
-                .unwrap(),
-        )
-        .unwrap();
+        let program = proto::description::Program::Path(b"sleep".to_vec());
+        let runtime =
+            proto::description::Runtime::Command { program, arguments: vec![b"1".to_vec()] };
+        let description = proto::description::JobDescription::new(runtime);
+        let submission = anna.submission(client::new_job_id().unwrap(), 1, description, Vec::new());
+        anna.submit(submission.unwrap()).unwrap();
     }
     site.ok("as anna remuda submit --name urgent --priority 100 --array 1-1000 -- sleep 1");
     site.ok("as bob remuda submit --name modest --array 1-1000 -- sleep 1");

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use client::logic::jobs::Write;
-use client::{Client, Draft, DraftProgram, ReferencedBlocks, Work};
+use client::{Client, ReferencedBlocks};
 use cluster_tests::wait::until;
-use proto::description::NamedFile;
+use proto::description::{JobDescription, NamedFile, Program, Runtime};
 use proto::ids::{FileId, JobId, TaskIndex};
 use proto::status::RootKind;
 use proto::tree::{Entry, Folder, Node};
@@ -23,9 +23,9 @@ fn a_long_script_that_was_collected_is_not_accepted() {
     let cluster = Cluster::small();
     let client = connect(&cluster);
     let script = [b"#!/bin/sh\n#".as_slice(), &[b'x'; 40 << 10]].concat();
-    let work = Work::Command { program: DraftProgram::Script(script), arguments: Vec::new() };
-    let draft = Draft::new(work).check().unwrap();
-    let submission = client.upload(draft, JobId(5 << 64), &mut |_| {}).unwrap();
+    let description =
+        JobDescription::new(Runtime::Command { program: Program::Inline, arguments: Vec::new() });
+    let submission = client.submission(JobId(5 << 64), 1, description, script).unwrap();
     cluster.run(&["ring", "sweep", "--wait"]).ok();
     assert!(client.submit(submission).is_err_and(|error| error.is_lapsed()));
 }

@@ -31,11 +31,8 @@ fn an_argument_may_have_131_071_bytes_after_substitution() {
 #[test]
 fn the_library_refuses_arguments_and_variables_too_long_for_linux() {
     let is_accepted = |argument_bytes: usize, value_bytes: usize| {
-        let program = client::DraftProgram::Installed(b"true".to_vec());
-        let arguments = vec![vec![b'x'; argument_bytes]];
-        let mut draft = client::Draft::new(client::Work::Command { program, arguments });
-        draft.settings.environment.push(("A".into(), "x".repeat(value_bytes)));
-        draft.check().is_ok()
+        let mut command = remuda::Command::new("true");
+        command.arg("x".repeat(argument_bytes)).env("A", "x".repeat(value_bytes)).check().is_ok()
     };
     assert!(is_accepted(131_071, 131_069));
     assert!(!is_accepted(131_072, 0) && !is_accepted(0, 131_070));

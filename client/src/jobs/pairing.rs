@@ -65,7 +65,11 @@ fn tasks_to_compare(client: &Client, job: JobId) -> Result<JobTasks, ClientError
     }
     let job = client.whole_description(client.describe(JobSelector::Id(job))?.description)?;
     let lines = job.lines.filter(|it| it.text_length <= COMPARED_BYTES);
-    Ok(JobTasks::of(&job, status.task_count, lines.map(|it| client.task_list(it)).transpose()?))
+    Ok(JobTasks::of(
+        &job,
+        status.task_count,
+        lines.map(|it| client.task_list(it)).transpose()?.map(std::sync::Arc::new),
+    ))
 }
 
 fn samples(tasks: &JobTasks) -> impl Iterator<Item = Sample<'_>> {

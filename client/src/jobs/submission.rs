@@ -1,30 +1,12 @@
-//! Turns a job with local program, inputs and lines into a submission.
-//!
-//! [`Draft::check`] finds every mistake that is detectable locally. [`Client::upload`] then stores
-//! the files that the cluster lacks and builds the [`Submission`]. The caller parses the user's job
-//! and submits the result.
-
-mod draft;
-mod error;
-mod lines;
-mod list;
-mod old_outputs;
-mod pairing;
-pub(crate) mod placeholders;
-mod program;
-mod repair;
-mod survey;
-mod table;
-mod task_list;
+//! Stores the inputs and the description of a job, and builds the request that submits it.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use proto::description::{
-    Array, FullDescription, Input, InputSource, JobDescription, Lines, NamedFile, Options, Program,
-    Runtime, WORKDIR_INPUT,
+    FullDescription, InputSource, JobDescription, NamedFile, Options, Program, Runtime,
 };
-use proto::ids::{FileId, JobId, LogIndex};
+use proto::ids::{FileId, JobId};
 use proto::limits;
 use proto::messages::job::JobSubmit;
 use proto::name::Pointer;
@@ -32,21 +14,22 @@ use proto::status::RootKind;
 use proto::tree::Folder;
 use proto::wire::WireUuid;
 
-pub use self::draft::{
-    CheckedDraft, Draft, DraftInput, DraftProgram, Extras, InputFrom, Tasks, Work,
-};
-pub use self::error::{DraftError, LinesFrom};
-use self::lines::LineIndex;
-pub use self::program::{check_program, check_script};
-pub use self::repair::Repair;
-pub use self::survey::{Extent, Survey};
-pub use self::task_list::{JobTasks, TaskList};
-
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::files::local::{FileProgress, Stored};
-use crate::files::tree::{FolderOptions, Resolved, TreeEdit, TreeProgress};
+use crate::files::tree::{FolderOptions, Resolved, TreeProgress};
 use crate::logic::jobs::{NotSendable, Submission};
+
+/// The files of an input.
+#[derive(Clone, Debug)]
+pub enum InputFrom {
+    /// A local file or folder.
+    Local(PathBuf),
+    /// The target of a name in the cluster, or the entry at a path inside it.
+    Name { name: String, path: Vec<u8> },
+    /// A stored file or tree, or the entry at a path inside it.
+    File { file: FileId, path: Vec<u8> },
+}
 
 /// Generates a UUID for a new job.
 ///
@@ -57,140 +40,18 @@ pub fn new_job_id() -> Result<JobId, ClientError> {
 }
 
 impl Client {
-    /// Stores the program, inputs and lines of a job, and its description if that is too long to
-    /// send inline. Returns when all of it is durable. Data that is already on storage costs only a
-    /// query. `progress` reports on the input files.
+    /// Stores an input, or finds it and keeps it from garbage collection. `so_far` has the progress and the notes
+    /// of all inputs.
     ///
-    /// The masters resolve names when they accept the job. This method resolves a name itself if
-    /// the input is a path inside it, or if the description is stored as a file.
-    pub fn upload(
+    /// The masters resolve names when they accept the job. This resolves one itself if the input is a path inside it.
+    pub fn put_input(
         &self,
-        draft: CheckedDraft,
-        job: JobId,
-        progress: &mut dyn FnMut(TreeProgress),
-    ) -> Result<Submission, ClientError> {
-        Ok(self.upload_with_notes(draft, job, progress)?.0)
-    }
-
-    /// Works like [`Client::upload`]. Also returns notes for the user about links and skipped
-    /// entries of folders.
-    pub fn upload_with_notes(
-        &self,
-        draft: CheckedDraft,
-        job: JobId,
-        progress: &mut dyn FnMut(TreeProgress),
-    ) -> Result<(Submission, Vec<String>), ClientError> {
-        self.protecting().store_draft(draft, job, progress)
-    }
-
-    fn store_draft(
-        &self,
-        draft: CheckedDraft,
-        job: JobId,
-        progress: &mut dyn FnMut(TreeProgress),
-    ) -> Result<(Submission, Vec<String>), ClientError> {
-        let task_count = draft.task_count();
-        let CheckedDraft { draft, lines, extras, .. } = draft;
-        // Read the round before storing anything. A job without files skips the request.
-        let stored_round = if draft.names_files() { self.sweep_round()? } else { 0 };
-        let Draft { settings, work, inputs, tasks } = draft;
-        let (runtime, script) = self.runtime(work)?;
-        let (lines, array) = match (tasks, lines) {
-            (Tasks::EachLine(from), Some(index)) => {
-                (Some(self.lines(from, index)?), Array { first: extras.first_line_index, step: 1 })
-            }
-            (Tasks::Array { array, .. }, _) => (None, array),
-            // Unreachable: checking the draft built an index.
-            (Tasks::EachLine(_), None) => return Err(ClientError::OtherAnswer),
-        };
-        let mut so_far = (TreeProgress::default(), Vec::new());
-        let mut sources = Vec::with_capacity(inputs.len());
-        for input in inputs {
-            let options = extras.folder_options(&input);
-            let DraftInput { name, from, entry } = input;
-            let mut source = self.input(from, &options, &mut so_far, progress)?;
-            if let (InputSource::Tree { tree: file, length }, Some(path)) =
-                (&source, &extras.left_out)
-                && name == WORKDIR_INPUT
-            {
-                let tree = Pointer { is_tree: true, file: *file, length: *length };
-                source =
-                    of_pointer(self.edit_tree(Some(tree), &[(path.clone(), TreeEdit::Remove)])?);
-            }
-            sources.push(Input { name, source, entry });
-        }
-        let inputs = sources;
-        let description = JobDescription { runtime, inputs, lines, array, ..settings };
-        let submission =
-            self.submission_with(job, task_count, (description, &extras.options), script)?;
-        let mut submission = submission.with_files_of(stored_round);
-        submission.stored_round = self.renewed(submission.stored_round);
-        Ok((submission, so_far.1))
-    }
-
-    /// Uploads and submits a job. If this process was away so long that garbage collection may have
-    /// deleted some of the data, starts over. Blocks that are still stored are not sent again.
-    pub fn upload_and_submit(
-        &self,
-        draft: &CheckedDraft,
-        job: JobId,
-        progress: &mut dyn FnMut(TreeProgress),
-    ) -> Result<LogIndex, ClientError> {
-        loop {
-            let submission = self.upload(draft.clone(), job, progress)?;
-            match self.submit(submission) {
-                Err(error) if error.is_lapsed() => {}
-                result => return result.inspect(|_| self.label(job, draft.labels())),
-            }
-        }
-    }
-
-    /// Returns the runtime, and the script if it is to be sent inline.
-    fn runtime(&self, work: Work) -> Result<(Runtime, Vec<u8>), ClientError> {
-        let (program, arguments) = match work {
-            Work::Noop(noop) => return Ok((Runtime::Noop(noop), Vec::new())),
-            Work::Command { program, arguments } => (program, arguments),
-        };
-        let (program, script) = match program {
-            DraftProgram::Installed(path) => (Program::Path(path), Vec::new()),
-            DraftProgram::Local(path) => {
-                let stored = self.put_file_with(&path, &mut |_| {})?;
-                (Program::File(stored.pointer.file), Vec::new())
-            }
-            DraftProgram::Script(script) => (Program::Inline, script),
-        };
-        Ok((Runtime::Command { program, arguments }, script))
-    }
-
-    fn lines(&self, from: LinesFrom, index: LineIndex) -> Result<Lines, ClientError> {
-        let text = match from {
-            LinesFrom::Memory(text) => self.put_bytes(text)?,
-            LinesFrom::Local(path) if self.rehearsal.is_some() => {
-                let text = std::fs::read(&path).map_err(|it| ClientError::file("read", &path, it));
-                self.put_bytes(text?)?
-            }
-            LinesFrom::Local(path) => {
-                let (text, length, begun) = self.begin_put_file(&path)?;
-                begun.wait()??;
-                if length != index.text_length {
-                    let changed = std::io::Error::other("it was changed while it was read");
-                    return Err(ClientError::file("read", &path, changed));
-                }
-                text
-            }
-        };
-        let offsets = self.put_bytes(index.offsets)?;
-        Ok(Lines { text, text_length: index.text_length, offsets })
-    }
-
-    fn input(
-        &self,
-        from: InputFrom,
+        from: &InputFrom,
         options: &FolderOptions,
         so_far: &mut (TreeProgress, Vec<String>),
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<InputSource, ClientError> {
-        match from {
+        match from.clone() {
             InputFrom::Local(path) => self.local_input(&path, options, so_far, progress),
             InputFrom::Name { name, path } if path.is_empty() => match self.name(&name) {
                 // The masters do not know the permissions, so resolve the name of an executable
@@ -399,7 +260,8 @@ impl Client {
 
 pub(crate) const TOO_LONG: NotSendable = NotSendable { what: "the job's description" };
 
-pub(crate) fn of_pointer(pointer: Pointer) -> InputSource {
+#[must_use]
+pub fn of_pointer(pointer: Pointer) -> InputSource {
     let Pointer { is_tree, file, length } = pointer;
     if is_tree {
         InputSource::Tree { tree: file, length }
@@ -453,6 +315,8 @@ const LONGEST_POINTER_BYTES: usize = 32;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    use proto::description::Input;
 
     fn command(arguments: Vec<Vec<u8>>) -> JobDescription {
         JobDescription::new(Runtime::Command { program: Program::Inline, arguments })

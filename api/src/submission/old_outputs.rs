@@ -4,10 +4,9 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use client::EARLIER_FILES;
 use proto::description::{Options, Start};
 use template::pattern::Pattern;
-
-use crate::jobs::retry::EARLIER_FILES;
 
 /// The most entries that the search visits. The folder of `--in-place` may be huge.
 const VISITS: usize = 200_000;

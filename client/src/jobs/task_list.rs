@@ -1,13 +1,14 @@
 //! The tasks of a job in memory: their numbers, and their lines or rows.
 
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
-use proto::description::{Array, JobDescription, Lines, PlaceholderValues, Runtime};
+use proto::description::{Array, JobDescription, Lines, Options, Runtime};
 use proto::ids::TaskIndex;
+use template::PlaceholderValues;
 
-use super::error::DraftError;
-use super::lines::LineIndex;
+use super::line_index::LineIndex;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
@@ -17,9 +18,8 @@ use crate::logic::whole::Lineage;
 pub struct TaskList {
     /// The names of the columns, if the lines are rows.
     pub header: Option<Vec<String>>,
-    pub(crate) text: Vec<u8>,
-    /// The start of each line and the end of the text, as little-endian `u64` values.
-    pub(super) offsets: Vec<u8>,
+    pub text: Vec<u8>,
+    pub index: LineIndex,
 }
 
 /// The tasks of a first job.
@@ -34,18 +34,20 @@ pub struct JobTasks {
 
 impl TaskList {
     /// Creates a list of lines, which may contain line feeds.
-    pub fn of(
-        header: Option<Vec<String>>,
-        lines: impl Iterator<Item: AsRef<[u8]>>,
-    ) -> Result<TaskList, DraftError> {
-        let (text, index) = LineIndex::join(lines)?;
-        Ok(TaskList { header, text, offsets: index.offsets })
+    pub fn of(header: Option<Vec<String>>, lines: impl Iterator<Item: AsRef<[u8]>>) -> TaskList {
+        let (text, index) = LineIndex::join(lines);
+        TaskList { header, text, index }
+    }
+
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.index.line_count
     }
 
     /// Returns the line at a position, without its line feed.
     #[must_use]
     pub fn line(&self, origin: u64) -> Option<&[u8]> {
-        let offsets = self.offsets.as_chunks().0;
+        let offsets = self.index.offsets.as_chunks().0;
         let offset = |at: u64| Some(u64::from_le_bytes(*offsets.get(at as usize)?) as usize);
         let line = self.text.get(offset(origin)?..offset(origin + 1)?)?;
         Some(line.strip_suffix(b"\n").unwrap_or(line))
@@ -59,10 +61,11 @@ impl TaskList {
 
 impl JobTasks {
     /// Returns the tasks of a job that has `task_count` of them.
-    pub(crate) fn of(job: &JobDescription, task_count: u64, list: Option<TaskList>) -> JobTasks {
+    #[must_use]
+    pub fn of(job: &JobDescription, task_count: u64, list: Option<Arc<TaskList>>) -> JobTasks {
         let all = || std::iter::once(0..task_count).collect();
         let origins = job.retry.as_ref().map_or_else(all, |it| it.tasks.clone());
-        JobTasks { list: list.map(Arc::new), array: job.array, origins }
+        JobTasks { list, array: job.array, origins }
     }
 
     /// Returns the number of tasks.
@@ -84,9 +87,9 @@ impl JobTasks {
 
     /// Returns the values of the placeholders there.
     #[must_use]
-    pub fn values(&self, origin: u64, columns: Option<&[(u32, String)]>) -> PlaceholderValues {
+    pub fn values(&self, origin: u64, options: &Options) -> PlaceholderValues {
         let (index, line) = self.at_origin(origin);
-        PlaceholderValues::new(columns, index, line.map(<[u8]>::to_vec))
+        PlaceholderValues::new(options, index, line.map(<[u8]>::to_vec))
     }
 
     /// Returns the names of the columns, if the tasks are rows.
@@ -97,13 +100,29 @@ impl JobTasks {
 }
 
 impl Client {
-    pub(crate) fn put_list(&self, list: TaskList) -> Result<Lines, ClientError> {
-        let text_length = list.text.len() as u64;
+    pub fn put_list(&self, list: &TaskList) -> Result<Lines, ClientError> {
         Ok(Lines {
-            text: self.put_bytes(list.text)?,
-            text_length,
-            offsets: self.put_bytes(list.offsets)?,
+            text: self.put_bytes(&list.text[..])?,
+            text_length: list.index.text_length,
+            offsets: self.put_bytes(&list.index.offsets[..])?,
         })
+    }
+
+    /// Stores a local file of lines, without loading it into memory.
+    pub fn put_list_file(&self, path: &Path, index: &LineIndex) -> Result<Lines, ClientError> {
+        let text_length = index.text_length;
+        let text = if self.rehearsal.is_some() {
+            self.put_bytes(std::fs::read(path).map_err(|it| ClientError::file("read", path, it))?)?
+        } else {
+            let (text, length, begun) = self.begin_put_file(path)?;
+            begun.wait()??;
+            if length != text_length {
+                let changed = std::io::Error::other("it was changed while it was read");
+                return Err(ClientError::file("read", path, changed));
+            }
+            text
+        };
+        Ok(Lines { text, text_length, offsets: self.put_bytes(&index.offsets[..])? })
     }
 
     /// Fetches the tasks of a job. Those of a retry are the ones that it repeats.
@@ -124,13 +143,17 @@ impl Client {
             }
             list.header = Some(header);
         }
-        Ok(JobTasks::of(&job, whole.task_count(), list))
+        Ok(JobTasks::of(&job, whole.task_count(), list.map(Arc::new)))
     }
 
     /// Fetches lines, without their header.
     pub(crate) fn task_list(&self, lines: Lines) -> Result<TaskList, ClientError> {
         let text = self.get_bytes(lines.text)?;
         let offsets = self.get_bytes(lines.offsets)?;
-        Ok(TaskList { header: None, text, offsets })
+        let line_count = (offsets.len() as u64 / 8).saturating_sub(1);
+        // Its job was accepted, so the longest line no longer matters.
+        let index =
+            LineIndex { offsets, line_count, text_length: lines.text_length, longest: (0, 0) };
+        Ok(TaskList { header: None, text, index })
     }
 }

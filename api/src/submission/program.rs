@@ -9,36 +9,57 @@ use node::text;
 use node::text::{BYTE_ORDER_MARK, quoted};
 use proto::description::Invalid;
 
-use super::error::{DraftError, open_file};
-use super::list::not_text;
+use super::job_plan::{ProgramFrom, Work};
+use crate::error::{Error, Result};
+use crate::local::files::open_file;
+use crate::rows::not_text;
 
 /// The number of bytes that are read from the start of a program.
 const START_BYTES: u64 = 1 << 20;
 
+/// Checks the program that a job carries, and returns notes about it.
+pub(super) fn check_work(work: &Work, script_name: &str) -> Result<Vec<String>> {
+    match work {
+        Work::Command { program: ProgramFrom::Local(path), .. } => check_program(path),
+        Work::Command { program: ProgramFrom::Script(script), .. } => {
+            let notes =
+                check_script(script, if script_name.is_empty() { "SCRIPT" } else { script_name })?;
+            if !script.starts_with(b"#!") {
+                return Err(Error::invalid("the script does not begin with #! and an interpreter")
+                    .with_hint("begin it with a line such as #!/bin/sh"));
+            }
+            Ok(notes)
+        }
+        Work::Command { .. } | Work::Noop(_) => Ok(Vec::new()),
+    }
+}
+
 /// Checks a local program and returns notes about it.
-pub fn check_program(path: &Path) -> Result<Vec<String>, DraftError> {
-    let (file, metadata) = open_file("program", path)?;
+pub(super) fn check_program(path: &Path) -> Result<Vec<String>> {
+    let hint = "for a program on the workers, give an absolute path or a bare name";
+    let (file, metadata) =
+        open_file("program", path).map_err(|error| error.with_hint_if_unreadable(hint))?;
     let mut start = Vec::new();
     let read = file.take(START_BYTES).read_to_end(&mut start);
-    read.map_err(|source| DraftError::Unreadable {
-        what: "program",
-        path: path.to_owned(),
-        source,
-    })?;
+    read.map_err(|error| Error::unreadable("program", path, &error))?;
     let is_binary = start.starts_with(b"\x7fELF");
     let notes =
         if is_binary { Vec::new() } else { check_script(&start, &path.display().to_string())? };
     if metadata.permissions().mode() & 0o111 == 0 {
-        return Err(DraftError::NotExecutable(path.to_owned()));
+        return Err(Error::invalid(format!("the program {} is not executable", path.display()))
+            .with_hint(format!("chmod +x {}", quoted(&path.to_string_lossy()))));
     }
     if !is_binary && !start.starts_with(b"#!") {
-        return Err(DraftError::NotAProgram(path.to_owned()));
+        let text =
+            format!("the program {} is neither an executable nor begins with #!", path.display());
+        return Err(Error::invalid(text)
+            .with_hint("begin a script with its interpreter, such as #!/bin/sh"));
     }
     Ok(notes)
 }
 
 /// Checks the encoding and the line ends of a script, and returns notes about it.
-pub fn check_script(script: &[u8], name: &str) -> Result<Vec<String>, DraftError> {
+fn check_script(script: &[u8], name: &str) -> Result<Vec<String>> {
     text::check_start(script).map_err(|it| not_text(it, name))?;
     let file = quoted(name);
     if script.starts_with(BYTE_ORDER_MARK) {

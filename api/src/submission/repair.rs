@@ -4,85 +4,74 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
+use client::{Client, ClientError, Links, RetryDraft, TreeEdit, of_pointer};
 use node::text::tidy_path;
 use proto::description::{
-    IN_START_FOLDER, Input, InputSource, Invalid, Program, Runtime, Start, WORKDIR_INPUT,
+    IN_START_FOLDER, Input, InputSource, Program, Runtime, Start, WORKDIR_INPUT,
 };
 use proto::name::Pointer;
 
-use super::draft::{DraftInput, DraftProgram, Extras, InputFrom, Work, check_work, full_path};
-use super::error::DraftError;
-use super::program::check_program;
-use super::{of_pointer, old_outputs, placeholders, table};
-use crate::connection::blocking::Client;
-use crate::error::ClientError;
-use crate::files::tree::TreeEdit;
-use crate::jobs::retry::RetryDraft;
+use super::job_plan::{ProgramFrom, Work, workdir_options};
+use super::old_outputs;
+use super::placeholders::{self, Offer};
+use super::plan::full_path;
+use super::program::{check_program, check_work};
+use crate::error::{Error, Result};
+use crate::rows::{FILE_INPUT, has_file_columns, with_path_of_file};
 
 /// The changes to what the tasks of a retry compute.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Repair {
+pub(crate) struct Repair {
     /// A new program with all its arguments. A local one is relative to the tasks' folder.
-    pub command: Option<(DraftProgram, Vec<Vec<u8>>)>,
+    pub(crate) command: Option<(ProgramFrom, Vec<Vec<u8>>)>,
     /// Variables to add or replace.
-    pub variables: Vec<(String, Vec<u8>)>,
+    pub(crate) variables: Vec<(String, Vec<u8>)>,
     /// A local folder, in a copy of which tasks start.
-    pub workdir: Option<PathBuf>,
+    pub(crate) workdir: Option<PathBuf>,
     /// The hidden entries and keys in that folder that its copy takes.
-    pub included: Vec<PathBuf>,
+    pub(crate) included: Vec<PathBuf>,
 }
 
-impl Client {
-    /// Checks and stores a repair, and puts it into a retry. Returns notes for the user, which also
+impl Repair {
+    /// Checks and stores the repair, and puts it into a retry. Returns notes for the user, which also
     /// say what stays as it was stored.
-    pub fn repair<E>(&self, draft: &mut RetryDraft, repair: &Repair) -> Result<Vec<String>, E>
-    where
-        E: From<ClientError> + From<DraftError>,
-    {
-        let mut notes = self.apply_repair::<E>(draft, repair)?;
-        notes.extend(self.note_of_new_numbers(draft));
-        Ok(notes)
-    }
-
-    fn apply_repair<E>(&self, draft: &mut RetryDraft, repair: &Repair) -> Result<Vec<String>, E>
-    where
-        E: From<ClientError> + From<DraftError>,
-    {
-        let mut notes = Vec::from_iter(stored_note(draft, repair).map(str::to_owned));
-        if repair.command.is_none() && repair.workdir.is_none() && repair.variables.is_empty() {
+    pub(crate) fn apply(&self, client: &Client, draft: &mut RetryDraft) -> Result<Vec<String>> {
+        let mut notes = Vec::from_iter(stored_note(draft, self).map(str::to_owned));
+        if self.command.is_none() && self.workdir.is_none() && self.variables.is_empty() {
             return Ok(notes);
         }
-        let invalid = |it: Invalid| E::from(DraftError::from(it));
-        if !matches!(draft.description.runtime, Runtime::Command { .. }) {
-            let hint = "for a map in Python, run the script again with resume=\"anyway\"";
-            return Err(invalid(Invalid::new(
-                "only a job that runs a program can be repaired".into(),
-                hint,
-            )));
+        let Runtime::Command { arguments: old_arguments, .. } = draft.description.runtime.clone()
+        else {
+            return Err(Error::invalid("only a job that runs a program can be repaired")
+                .with_hint("for a map in Python, run the script again with resume=\"anyway\""));
+        };
+        if let Some(folder) = &self.workdir {
+            notes.extend(self.replace_folder(client, draft, folder)?);
         }
-        let before = draft.clone();
-        if let Some(folder) = &repair.workdir {
-            notes.extend(self.replace_folder::<E>(draft, folder, &repair.included)?);
-        }
-        if let Some((program, arguments)) = repair.command.clone() {
-            let program = self.place_program::<E>(draft, program, repair, &mut notes)?;
+        if let Some((program, mut arguments)) = self.command.clone() {
+            let program = self.place_program(client, draft, program, &mut notes)?;
             draft.labels.program = match &program {
-                DraftProgram::Local(path) => path.display().to_string(),
+                ProgramFrom::Local(path) => path.display().to_string(),
                 _ => String::new(),
             };
-            if let Runtime::Command { arguments: old, .. } = &before.description.runtime
-                && arguments.is_empty()
-                && !old.is_empty()
+            if arguments.is_empty() && !old_arguments.is_empty() {
+                notes.push(format!(
+                    "the program had {} arguments, and now gets none",
+                    old_arguments.len()
+                ));
+            }
+            if has_file_columns(&draft.labels.header)
+                && draft.options.row_inputs.contains(FILE_INPUT)
             {
-                notes.push(format!("the program had {} arguments, and now gets none", old.len()));
+                arguments.iter_mut().for_each(|word| *word = with_path_of_file(word));
             }
             let work = Work::Command { program, arguments };
             notes.extend(check_work(&work, "")?);
-            (draft.description.runtime, draft.script) = self.runtime(work)?;
+            (draft.description.runtime, draft.script) = work.store(client)?;
+            notes.extend(resolve_placeholders(draft)?);
         }
-        let RetryDraft { description, options, labels, .. } = draft;
-        for (name, value) in repair.variables.iter().cloned() {
+        let RetryDraft { description, options, .. } = draft;
+        for (name, value) in self.variables.iter().cloned() {
             description.environment.retain(|it| it.0 != name);
             options.byte_variables.retain(|it| it.0 != name);
             match String::from_utf8(value) {
@@ -90,46 +79,33 @@ impl Client {
                 Err(value) => options.byte_variables.push((name, value.into_bytes())),
             }
         }
-        if let Some(used) = &before.options.columns {
-            let old = placeholders::texts(&before.description, &before.options);
-            let new = placeholders::texts(description, options);
-            let columns = table::columns_again([&old, &new], used, &labels.header, &mut notes);
-            options.columns = Some(columns.map_err(invalid)?);
-        }
-        let names = [&labels.header[..], &["index".into(), "line".into()]].concat();
-        notes.extend(placeholders::unfilled(description, options, &names));
-        description.validate().and_then(|()| options.validate(description)).map_err(invalid)?;
+        description.validate()?;
+        options.validate(description)?;
         Ok(notes)
     }
 
-    fn replace_folder<E>(
+    fn replace_folder(
         &self,
+        client: &Client,
         draft: &mut RetryDraft,
         folder: &Path,
-        included: &[PathBuf],
-    ) -> Result<Vec<String>, E>
-    where
-        E: From<ClientError> + From<DraftError>,
-    {
+    ) -> Result<Vec<String>> {
         if let Start::InPlace(_) = draft.options.start {
-            let text = "the job runs --in-place, and would lose its files in a copy".to_owned();
-            let hint = "leave --workdir out: the retry sees the folder as it is now";
-            return Err(DraftError::from(Invalid::new(text, hint)).into());
+            return Err(Error::invalid(
+                "the job runs --in-place, and would lose its files in a copy",
+            )
+            .with_hint("leave --workdir out: the retry sees the folder as it is now"));
+        } else if !folder.is_dir() {
+            return Err(Error::invalid(format!(
+                "the working folder {} is not a folder",
+                folder.display()
+            )));
         }
-        if !folder.is_dir() {
-            let what = "working folder";
-            let path = folder.to_owned();
-            let found = "not a folder";
-            return Err(DraftError::OtherKind { what, path, found }.into());
-        }
-        let from = InputFrom::Local(folder.to_owned());
-        let input = DraftInput { name: WORKDIR_INPUT.into(), from, entry: String::new() };
-        let extras = Extras { included: included.to_vec(), ..Extras::default() };
-        let options = extras.folder_options(&input);
+        let options = workdir_options(folder, &self.included, Links::FollowOutside);
         let mut left_out = Vec::new();
         let (stored, mut notes) =
-            self.put_tree_naming(folder, &options, &mut |_| {}, &mut left_out)?;
-        self.refuse_missing_entries::<E>(draft, &left_out)?;
+            client.put_tree_naming(folder, &options, &mut |_| {}, &mut left_out)?;
+        Repair::refuse_missing_entries(client, draft, &left_out)?;
         set_folder(draft, stored.pointer);
         draft.labels.workdir = full_path(folder);
         notes.extend(old_outputs::note(&draft.description.outputs, &draft.options, Some(folder)));
@@ -137,23 +113,24 @@ impl Client {
     }
 
     /// Fails if the job's stored folder has one of these entries. The retried tasks would differ in silence.
-    fn refuse_missing_entries<E>(&self, draft: &RetryDraft, left_out: &[PathBuf]) -> Result<(), E>
-    where
-        E: From<ClientError> + From<DraftError>,
-    {
+    fn refuse_missing_entries(
+        client: &Client,
+        draft: &RetryDraft,
+        left_out: &[PathBuf],
+    ) -> Result<()> {
         let stored = draft.description.inputs.iter().find(|input| input.name == WORKDIR_INPUT);
         let Some(&InputSource::Tree { tree, length }) = stored.map(|input| &input.source) else {
             return Ok(());
         };
         for path in left_out {
             let folder = Pointer { is_tree: true, file: tree, length };
-            match self.resolve(folder, path.as_os_str().as_bytes()) {
+            match client.resolve(folder, path.as_os_str().as_bytes()) {
                 Err(ClientError::NoEntry { .. }) => {}
                 Err(error) => return Err(error.into()),
                 Ok(_) => {
                     let text = format!("the job's folder has {path:?}, which the retry would lack");
                     let hint = "name it with --include, or move it out of the folder";
-                    return Err(DraftError::from(Invalid::new(text, hint)).into());
+                    return Err(Error::invalid(text).with_hint(hint));
                 }
             }
         }
@@ -161,22 +138,19 @@ impl Client {
     }
 
     /// Finds a local program as a submission does: in the folder in which tasks start, if they have one.
-    fn place_program<E>(
+    fn place_program(
         &self,
+        client: &Client,
         draft: &mut RetryDraft,
-        program: DraftProgram,
-        repair: &Repair,
+        program: ProgramFrom,
         notes: &mut Vec<String>,
-    ) -> Result<DraftProgram, E>
-    where
-        E: From<ClientError> + From<DraftError>,
-    {
-        let DraftProgram::Local(path) = &program else { return Ok(program) };
+    ) -> Result<ProgramFrom> {
+        let ProgramFrom::Local(path) = &program else { return Ok(program) };
         let inside = tidy_path(path.as_os_str().as_bytes());
         let is_outside = path.components().any(|it| it == Component::ParentDir);
         let stored = draft.description.inputs.iter().find(|it| it.name == WORKDIR_INPUT);
-        match (&repair.workdir, &draft.options.start, stored.map(|it| &it.source)) {
-            (Some(folder), ..) if is_outside => return Ok(DraftProgram::Local(folder.join(path))),
+        match (&self.workdir, &draft.options.start, stored.map(|it| &it.source)) {
+            (Some(folder), ..) if is_outside => return Ok(ProgramFrom::Local(folder.join(path))),
             (Some(folder), ..) => notes.extend(check_program(&folder.join(path))?),
             (None, Start::InPlace(folder), _) => {
                 notes.extend(check_program(&Path::new(OsStr::from_bytes(folder)).join(path))?);
@@ -187,24 +161,46 @@ impl Client {
                 let Some(path) = folder.filter(|it| it.is_dir()).map(|it| it.join(path)) else {
                     let text =
                         format!("cannot find the job's folder here, which has {}", path.display());
-                    return Err(
-                        DraftError::from(Invalid::new(text, "name it with --workdir DIR")).into()
-                    );
+                    return Err(Error::invalid(text).with_hint("name it with --workdir DIR"));
                 };
                 notes.push(format!("the program is taken from {path:?}"));
                 if is_outside {
-                    return Ok(DraftProgram::Local(path));
+                    return Ok(ProgramFrom::Local(path));
                 }
                 notes.extend(check_program(&path)?);
-                let pointer = self.put_file_with(&path, &mut |_| {})?.pointer;
+                let pointer = client.put_file_with(&path, &mut |_| {})?.pointer;
                 let edit = (inside.clone(), TreeEdit::Put { pointer, mode: 0o755 });
                 let tree = Pointer { is_tree: true, file: tree, length };
-                set_folder(draft, self.edit_tree(Some(tree), &[edit])?);
+                set_folder(draft, client.edit_tree(Some(tree), &[edit])?);
             }
             _ => return Ok(program),
         }
-        Ok(DraftProgram::Installed([IN_START_FOLDER, &inside].concat()))
+        Ok(ProgramFrom::Installed([IN_START_FOLDER, &inside].concat()))
     }
+}
+
+/// Treats the placeholders of a new command as a submission does.
+fn resolve_placeholders(draft: &mut RetryDraft) -> Result<Vec<String>> {
+    let RetryDraft { description, options, labels, .. } = draft;
+    if options.step_plan.is_some() {
+        options.quotes_values =
+            template::command::step_needs_format_6(&description.runtime.words());
+        return Ok(Vec::new());
+    }
+    // A job of a release before 0.4.0 knows only the columns that it uses.
+    let mut header = labels.header.clone();
+    for (position, name) in options.columns.iter().flatten().filter(|_| labels.header.is_empty()) {
+        header.resize(header.len().max(*position as usize + 1), String::new());
+        header[*position as usize].clone_from(name);
+    }
+    let offer = Offer {
+        header: options.columns.as_ref().and(Some(&header[..])),
+        has_lines: description.lines.is_some(),
+        has_rows: description.lines.is_some(),
+        row_templates: Vec::new(),
+        is_prefilled: false,
+    };
+    Ok(placeholders::resolve(description, options, &offer)?.texts().to_vec())
 }
 
 fn set_folder(draft: &mut RetryDraft, tree: Pointer) {
@@ -224,7 +220,7 @@ fn stored_note(draft: &RetryDraft, repair: &Repair) -> Option<&'static str> {
     let is_sent = !matches!(program, Program::Path(_));
     let keeps_folder = *start == Start::Workdir && repair.workdir.is_none();
     Some(match &repair.command {
-        Some((DraftProgram::Local(_), _)) if keeps_folder => {
+        Some((ProgramFrom::Local(_), _)) if keeps_folder => {
             "the other files of the folder are the stored ones; --workdir DIR takes them anew"
         }
         Some(_) if keeps_folder => "tasks start in the stored folder; --workdir DIR takes it anew",

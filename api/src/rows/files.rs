@@ -3,7 +3,8 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use proto::description::{input_placeholder, substitute};
+use proto::description::input_placeholder;
+use template::substitute;
 
 pub(crate) const FILE_INPUT: &str = "file";
 pub(crate) const FILE_COLUMNS: [&str; 3] = ["stem", "name", "path"];
@@ -21,10 +22,14 @@ pub(crate) fn has_file_columns(header: &[String]) -> bool {
 
 /// Returns a command of `--each-file` as its user has written it.
 pub(crate) fn with_file_placeholder(command: &str) -> String {
-    command.replace(&input_placeholder(FILE_INPUT), "{file}")
+    command.replace(&input_placeholder(FILE_INPUT), "{file}").replace("{input:file/", "{file/")
 }
 
 pub(crate) fn with_path_of_file(argument: &[u8]) -> Vec<u8> {
-    let path = input_placeholder(FILE_INPUT);
-    substitute(argument, &[("{file}", path.as_bytes())], usize::MAX).unwrap_or_default()
+    let pairs = ["", ".", "/", "//", "/."]
+        .map(|part| (format!("{{file{part}}}"), format!("{{input:{FILE_INPUT}{part}}}")));
+    // `${file}` belongs to the shell.
+    let mut places = vec![("${", &b"${"[..])];
+    places.extend(pairs.iter().map(|(short, long)| (&**short, long.as_bytes())));
+    substitute(argument, &places, usize::MAX).unwrap_or_default()
 }

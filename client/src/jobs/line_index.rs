@@ -3,41 +3,41 @@
 //! One pass finds the start of each line and builds the content of the offsets file. The worker
 //! uses that file to give each task its line.
 
-use std::io::{BufRead, BufReader, Read};
-
-use super::DraftError;
-use super::error::LINES_MAX;
+use std::io::{self, BufRead, BufReader, Read};
 
 /// The start offsets of the lines of a text.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct LineIndex {
+pub struct LineIndex {
     /// The start of each line, followed by the end of the text, as little-endian `u64` values.
-    pub(super) offsets: Vec<u8>,
+    pub offsets: Vec<u8>,
     /// The number of lines.
-    pub(super) line_count: u64,
+    pub line_count: u64,
     /// The length of the text in bytes.
-    pub(super) text_length: u64,
+    pub text_length: u64,
     /// The number (from 1) and the length (without the line feed) of the longest line. The last one
     /// wins a tie.
-    pub(super) longest: (u64, usize),
+    pub longest: (u64, usize),
 }
 
 impl LineIndex {
-    /// Reads a text to its end and indexes it. The last line needs no line feed.
-    pub(super) fn of(text: impl Read) -> Result<LineIndex, DraftError> {
+    /// The most lines of a job. Their offsets stay in memory until they are stored, and take 1 GiB at this limit.
+    pub const LINES: u64 = 1 << 27;
+
+    /// Indexes a text. The last line needs no line feed. It stops soon after [`LineIndex::LINES`].
+    pub fn of(text: impl Read) -> io::Result<LineIndex> {
         let mut text = BufReader::with_capacity(1 << 20, text);
         let mut index = LineIndex::default();
         let mut is_at_begin = true;
         let mut line_bytes = 0;
         loop {
-            let bytes = text.fill_buf().map_err(DraftError::ReadLines)?;
+            let bytes = text.fill_buf()?;
             let length = bytes.len();
-            if length == 0 {
+            if length == 0 || index.line_count > LineIndex::LINES {
                 break;
             }
             for (at, byte) in bytes.iter().enumerate() {
                 if is_at_begin {
-                    index.begin(index.text_length + at as u64)?;
+                    index.begin(index.text_length + at as u64);
                 }
                 is_at_begin = *byte == b'\n';
                 line_bytes = if is_at_begin { 0 } else { line_bytes + 1 };
@@ -53,14 +53,12 @@ impl LineIndex {
     }
 
     /// Joins lines, which may contain line feeds, into a text with its index.
-    pub(super) fn join(
-        lines: impl Iterator<Item: AsRef<[u8]>>,
-    ) -> Result<(Vec<u8>, LineIndex), DraftError> {
+    pub(super) fn join(lines: impl Iterator<Item: AsRef<[u8]>>) -> (Vec<u8>, LineIndex) {
         let mut text = Vec::new();
         let mut index = LineIndex::default();
         for line in lines {
             let line = line.as_ref();
-            index.begin(text.len() as u64)?;
+            index.begin(text.len() as u64);
             if line.len() >= index.longest.1 {
                 index.longest = (index.line_count, line.len());
             }
@@ -69,16 +67,12 @@ impl LineIndex {
         }
         index.text_length = text.len() as u64;
         index.offsets.extend_from_slice(&index.text_length.to_le_bytes());
-        Ok((text, index))
+        (text, index)
     }
 
-    fn begin(&mut self, offset: u64) -> Result<(), DraftError> {
-        if self.line_count == LINES_MAX {
-            return Err(DraftError::TooManyLines);
-        }
+    fn begin(&mut self, offset: u64) {
         self.line_count += 1;
         self.offsets.extend_from_slice(&offset.to_le_bytes());
-        Ok(())
     }
 }
 

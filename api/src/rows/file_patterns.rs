@@ -1,12 +1,16 @@
 //! Finds the files that a pattern of `--each-file` matches.
 
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use template::pattern::{ALTERNATIVES, expand_braces};
+use template::pattern::{ALTERNATIVES, Pattern, expand_braces};
 
 use crate::error::{Error, Result};
 
 const WILDCARDS: [char; 3] = ['*', '?', '['];
+
+/// With a backslash, a part of a pattern matches a wildcard itself.
+const SPECIAL: [char; 4] = ['*', '?', '[', '\\'];
 
 /// Fails if there is no match.
 pub(crate) fn matches(pattern: &str) -> Result<Vec<PathBuf>> {
@@ -51,13 +55,13 @@ fn any_matches(pattern: &str) -> Result<Vec<PathBuf>> {
 }
 
 /// Warns if a file is named like a pattern, as a shell leaves one when nothing has matched.
-pub(super) fn note_of_namesake(pattern: &str) -> Option<String> {
+pub(crate) fn note_of_namesake(pattern: &str) -> Option<String> {
     (pattern.contains('*') && Path::new(pattern).exists())
         .then(|| format!("a file has the name {pattern:?}, so --each-file takes only that one"))
 }
 
 /// Finds a program in the folders of a value of `PATH`.
-pub(super) fn search_path(paths: &std::ffi::OsStr, program: &Path) -> Option<PathBuf> {
+pub(crate) fn search_path(paths: &std::ffi::OsStr, program: &Path) -> Option<PathBuf> {
     std::env::split_paths(paths).map(|folder| folder.join(program)).find(|path| path.is_file())
 }
 
@@ -75,7 +79,7 @@ fn plain_matches(pattern: &str) -> Result<Vec<PathBuf>> {
     let mut parts = parts.peekable();
     let mut paths = vec![PathBuf::from(if whole.starts_with('/') { "/" } else { "" })];
     while let Some(part) = parts.next() {
-        if is_literal || !part.contains(WILDCARDS) {
+        if is_literal || !part.contains(SPECIAL) {
             paths.iter_mut().for_each(|path| path.push(part));
         } else if part == "**" {
             let below = folders_below(&paths)?;
@@ -83,9 +87,7 @@ fn plain_matches(pattern: &str) -> Result<Vec<PathBuf>> {
             paths.retain(|_| parts.peek().is_some());
             paths.extend(below);
         } else {
-            let name = glob::Pattern::new(part)
-                .map_err(|error| wrong(pattern, &format!("is wrong: {}", error.msg)))?;
-            paths = entries_like(&name, &paths)?;
+            paths = entries_like(&Pattern::of_name(part), &paths)?;
         }
     }
     if Path::new(&*whole) == "." {
@@ -101,9 +103,7 @@ fn plain_matches(pattern: &str) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-fn entries_like(name: &glob::Pattern, folders: &[PathBuf]) -> Result<Vec<PathBuf>> {
-    let options =
-        glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
+fn entries_like(name: &Pattern, folders: &[PathBuf]) -> Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for folder in folders {
         let listed = Path::new(".").join(folder);
@@ -113,7 +113,7 @@ fn entries_like(name: &glob::Pattern, folders: &[PathBuf]) -> Result<Vec<PathBuf
         let cannot_list = |error| Error::cannot(format!("list {}", listed.display()), &error);
         for entry in listed.read_dir().map_err(cannot_list)? {
             let found = entry.map_err(cannot_list)?.file_name();
-            if name.matches_with(&found.to_string_lossy(), options) {
+            if name.matches(found.as_bytes()) {
                 paths.push(folder.join(found));
             }
         }
@@ -122,7 +122,7 @@ fn entries_like(name: &glob::Pattern, folders: &[PathBuf]) -> Result<Vec<PathBuf
 }
 
 fn folders_below(folders: &[PathBuf]) -> Result<Vec<PathBuf>> {
-    let any = glob::Pattern::new("*").expect("it is a pattern");
+    let any = Pattern::of_name("*");
     let mut all = Vec::new();
     let mut level = folders.to_vec();
     // One round shows whether a circle leads to a match.
@@ -148,7 +148,6 @@ fn is_circle(path: &Path) -> bool {
 mod tests {
     use std::ffi::OsStr;
     use std::fs;
-    use std::os::unix::ffi::OsStrExt;
 
     use super::*;
 
