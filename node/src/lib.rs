@@ -40,4 +40,5 @@ pub mod stop;
 pub mod text;
 pub mod units;
 pub mod unpark;
+pub mod user_folders;
 pub mod waker;

@@ -6,9 +6,7 @@ use std::path::{Path, PathBuf};
 
 /// Returns a folder for what commands can make again. It may not exist yet.
 pub(crate) fn cache_folder(name: &str) -> Option<PathBuf> {
-    let given = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|it| it.is_absolute());
-    let cache = given.or_else(|| Some(std::env::home_dir()?.join(".cache")))?;
-    Some(std::path::absolute(cache).ok()?.join("remuda").join(name))
+    Some(std::path::absolute(node::user_folders::cache()?).ok()?.join(name))
 }
 
 /// Waits for a lock in the cache, which lasts while the file is open. Returns `None` if the cache is read-only,

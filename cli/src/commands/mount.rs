@@ -74,11 +74,8 @@ fn start_with_own_cache(flags: &Mount, client: &Arc<Client>) -> Result<::mount::
 }
 
 fn user_caches() -> Result<PathBuf, Failure> {
-    let path = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let caches = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache")));
-    caches.map(|caches| caches.join("remuda")).ok_or_else(|| {
-        Failure::usage("no cache folder: neither XDG_CACHE_HOME nor HOME is set")
-            .hint("name a folder: --cache DIR")
+    node::user_folders::cache().ok_or_else(|| {
+        Failure::usage("no cache folder: HOME is not set").hint("name a folder: --cache DIR")
     })
 }
 

@@ -16,9 +16,7 @@ const NO_ACCESS: &str = "this task has no key for its closed cluster: submit its
 /// Returns the folder of the user's cluster files.
 #[must_use]
 pub fn config_folder() -> Option<PathBuf> {
-    let path = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
-    let home = || path("HOME").map(|home| home.join(".config"));
-    path("XDG_CONFIG_HOME").or_else(home).map(|folder| folder.join("remuda"))
+    node::user_folders::config()
 }
 
 /// Returns the credentials for the closed clusters that have a file in `folder`, sorted by file.

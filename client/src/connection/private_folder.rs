@@ -25,9 +25,9 @@ pub fn of_runs() -> PathBuf {
     let path = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     // The task of a cluster may have no home, and what it leaves there would stay.
     let of_task = path("TMPDIR").filter(|_| std::env::var_os("REMUDA_TASK").is_some());
-    let usual = || std::env::home_dir().unwrap_or_else(|| "/".into()).join(".local/state");
     path(VARIABLE).unwrap_or_else(|| {
-        of_task.or(path("XDG_STATE_HOME")).unwrap_or_else(usual).join("remuda/run")
+        let state = of_task.map(|folder| folder.join("remuda")).or_else(node::user_folders::state);
+        state.unwrap_or_else(|| "/.local/state/remuda".into()).join("run")
     })
 }
 
