@@ -26,14 +26,14 @@ use terminal::output::{self, progress::RunBar};
 
 use self::intake::{BATCH_TASKS, Intake};
 use crate::flags::Run;
-use crate::held::HeldStreams;
 use crate::interruption::{UploadWatch, cancel_all};
-use crate::journal::{Journal, Journals, Key};
+use crate::items::tasks::{Task, Tasks};
 use crate::printer::{Live, Printer, shown};
-use crate::sharing::Sharing;
+use crate::resume::held::HeldStreams;
+use crate::resume::journal::{Journal, Journals, Key};
+use crate::resume::sharing::Sharing;
 use crate::site::{Kind, Site};
 use crate::tally::Tally;
-use crate::tasks::{Task, Tasks};
 
 /// The longest delay in noticing a new item, or Ctrl-C.
 const PAUSE: Duration = Duration::from_millis(25);

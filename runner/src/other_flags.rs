@@ -7,7 +7,7 @@ const ADVICE: &[(&str, &str)] = &[
         "-N -L -l --max-replace-args --max-lines",
         "use -n N; {1}, {2} and so on are the task's items",
     ),
-    ("-I -i --replace --plus --rpl", crate::habits::CHANGE_IN_BASH),
+    ("-I -i --replace --plus --rpl", crate::command::habits::CHANGE_IN_BASH),
     ("-u --ungroup --latest-line --latestline --ll", "--line-buffer prints lines while tasks run"),
     ("-d --delimiter", "turn the delimiter into NUL with tr, and use -0"),
     (

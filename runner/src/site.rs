@@ -22,23 +22,27 @@ use terminal::connect::{self, OrFail};
 use terminal::failure::{Context, Failure};
 use terminal::output::progress::RemoteBar;
 
-use crate::allowed_gaps::AllowedGaps;
-use crate::code::Code;
-use crate::code_check::{CodeCheck, runs_its_items};
-use crate::download::Download;
+use crate::command::functions;
+use crate::command::numbers::ARRAY_VARIABLE;
 use crate::flags::Run;
-use crate::gaps::Gaps;
 use crate::interruption::UploadWatch;
-use crate::journal::writers::Writer;
-use crate::named::{Named, Source, named_in};
-use crate::numbers::ARRAY_VARIABLE;
-use crate::paths::{is_hidden, relative, typed_path_of};
-use crate::patterns::matches_of;
-use crate::scripts::CommandCode;
-use crate::selection::Selection;
-use crate::tasks::{Naming, Task};
-use crate::upload::{NewTree, Upload};
-use crate::{batch, functions, items, partial_folders, program};
+use crate::items::batch;
+use crate::items::sources;
+use crate::items::tasks::{Naming, Task};
+use crate::mirror::allowed_gaps::AllowedGaps;
+use crate::mirror::code::Code;
+use crate::mirror::code_check::{CodeCheck, runs_its_items};
+use crate::mirror::download::Download;
+use crate::mirror::gaps::Gaps;
+use crate::mirror::named::{Named, Source, named_in};
+use crate::mirror::partial_folders;
+use crate::mirror::paths::{is_hidden, relative, typed_path_of};
+use crate::mirror::patterns::matches_of;
+use crate::mirror::program;
+use crate::mirror::scripts::CommandCode;
+use crate::mirror::selection::Selection;
+use crate::mirror::upload::{NewTree, Upload};
+use crate::resume::journal::writers::Writer;
 
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(10);
 const RECOUNT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
@@ -129,7 +133,7 @@ impl Demands {
 
 /// Returns the variables of `--env`, and the exported functions that it or the command names.
 fn variables_of(flags: &Run) -> Result<Vec<(String, OsString)>, Failure> {
-    let mut texts = items::command_of(flags);
+    let mut texts = sources::command_of(flags);
     let mut plain = flags.environment.clone();
     texts.extend(
         plain
@@ -297,7 +301,7 @@ impl<'a> Site<'a> {
 
     /// Returns the check for each task, if those on a cluster have code of their own.
     pub(crate) fn check_for_items(&self) -> Option<CodeCheck> {
-        (!self.is_local() && runs_its_items(&items::command_of(self.flags)))
+        (!self.is_local() && runs_its_items(&sources::command_of(self.flags)))
             .then(|| CodeCheck::new(self.flags, &self.folder, &self.variables))
     }
 
@@ -461,7 +465,7 @@ fn mirrored(
         download.hidden_patterns.extend(named.as_pattern_of_hidden());
     }
     // The tasks that `--resume` takes over are not submitted again.
-    for command in functions::commands_in(variables).chain([items::command_of(flags)]) {
+    for command in functions::commands_in(variables).chain([sources::command_of(flags)]) {
         for named in named_in(&command) {
             download.allow(&named);
             download.appends.add_script(&folder.join(&named.path));
@@ -510,7 +514,7 @@ fn included(flags: &Run, folder: &Path) -> impl Iterator<Item = Named> {
 
 /// Returns the command for the lists of jobs. A job's own arguments are mostly its columns.
 fn shown_command(flags: &Run) -> String {
-    let line = match &items::command_of(flags)[..] {
+    let line = match &sources::command_of(flags)[..] {
         [text] => String::from_utf8_lossy(text).into_owned(),
         words => remuda::view::command_line(words),
     };

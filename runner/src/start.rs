@@ -3,18 +3,23 @@
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
-use crate::download::open_folder;
+use crate::command::functions;
+use crate::command::numbers::{INDEX_VARIABLE, SEQ_VARIABLE};
+use crate::command::placeholder::Field;
+use crate::command::template::{Surroundings, Template, line_of};
 use crate::event_loop::EventLoop;
 use crate::flags::Run;
-use crate::items::{self, Grouping, Sources};
-use crate::journal::Journals;
-use crate::numbers::{INDEX_VARIABLE, SEQ_VARIABLE};
-use crate::placeholder::Field;
-use crate::scripts::CommandCode;
+use crate::flow;
+use crate::items::sources::{self, Grouping, Sources};
+use crate::items::tasks::{Naming, Tasks};
+use crate::mirror::download::open_folder;
+use crate::mirror::path_texts;
+use crate::mirror::program;
+use crate::mirror::scripts::CommandCode;
+use crate::printer;
+use crate::resume::journal::Journals;
+use crate::resume::overlap;
 use crate::site::{Site, check_for_cluster, has_mirror};
-use crate::tasks::{Naming, Tasks};
-use crate::template::{Surroundings, Template, line_of};
-use crate::{flow, functions, overlap, path_texts, printer, program};
 
 /// Runs `remuda run`.
 pub fn run(flags: &Run) -> Result<(), Failure> {
@@ -22,7 +27,7 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
         return flow::run(path, flags);
     }
     let folder = std::env::current_dir().context(|| "find the current folder".into())?;
-    let typed = items::command_of(flags);
+    let typed = sources::command_of(flags);
     let mut sources = Sources::of(flags)?;
     let grouping = match flags.max_args {
         None if flags.fill => Grouping::Fill,
@@ -85,7 +90,7 @@ fn template_of(
     grouping: Grouping,
     has_mirror: bool,
 ) -> Result<Template, Failure> {
-    let typed = items::command_of(flags);
+    let typed = sources::command_of(flags);
     let is_in_mirror = |test: fn(&str) -> bool| has_mirror && code.shell_texts().any(test);
     let around = Surroundings {
         offer: &sources.offer(grouping),

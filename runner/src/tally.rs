@@ -7,7 +7,7 @@ use terminal::failure::Failure;
 use terminal::output;
 
 use crate::flags::Halt;
-use crate::gaps::AllGaps;
+use crate::mirror::gaps::AllGaps;
 
 /// The most cases of one kind that are named.
 const NAMED: usize = 10;

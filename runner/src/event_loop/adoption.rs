@@ -7,11 +7,11 @@ use terminal::connect::OrFail;
 use terminal::failure::Failure;
 
 use super::{EventLoop, OpenJob};
-use crate::journal::neighbours::Neighbours;
-use crate::journal::{History, Journals};
-use crate::sharing::Sharing;
+use crate::items::tasks::Task;
+use crate::resume::journal::neighbours::Neighbours;
+use crate::resume::journal::{History, Journals};
+use crate::resume::sharing::Sharing;
 use crate::site::Kind;
-use crate::tasks::Task;
 
 impl EventLoop<'_> {
     /// Takes the results that earlier runs have left, and then returns what is done.

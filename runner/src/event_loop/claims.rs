@@ -6,10 +6,10 @@ use terminal::failure::Failure;
 use terminal::output;
 
 use super::{EventLoop, PAUSE};
+use crate::items::tasks::{Group, Task};
 use crate::printer::shown;
-use crate::sharing::Sharing;
+use crate::resume::sharing::Sharing;
 use crate::site::is_nested;
-use crate::tasks::{Group, Task};
 
 const TOO_LATE: &str =
     "another run of this command has held it up, and -k has passed its place; --resume takes it up";

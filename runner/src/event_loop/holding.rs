@@ -9,10 +9,10 @@ use terminal::connect::OrFail;
 use terminal::failure::Failure;
 
 use super::{Entry, EventLoop};
-use crate::held::HeldStreams;
-use crate::journal::{History, Journal};
+use crate::items::tasks::Task;
+use crate::resume::held::HeldStreams;
+use crate::resume::journal::{History, Journal};
 use crate::site::Site;
-use crate::tasks::Task;
 
 /// How long streams wait before they are saved against a kill. Most are printed sooner.
 const UNSAVED: Duration = Duration::from_secs(1);

@@ -7,7 +7,7 @@ use node::clock::Clock;
 use proto::time::Duration;
 use terminal::failure::Failure;
 
-use crate::tasks::{Task, Tasks};
+use crate::items::tasks::{Task, Tasks};
 
 /// The limits of one job. They bound the memory of a run.
 pub(super) const BATCH_TASKS: usize = 10_000;

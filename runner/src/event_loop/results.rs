@@ -15,7 +15,7 @@ use terminal::failure::Failure;
 
 use super::holding::LAST_SPARE_BYTES;
 use super::{Entry, EventLoop, OpenJob, State};
-use crate::download::{self, Fetched, Obstacle, Origin, report_in};
+use crate::mirror::download::{self, Fetched, Obstacle, Origin, report_in};
 use crate::printer::{STREAMS, shown};
 use crate::site::Kind;
 use crate::task_stream::{TaskStream, remove_files};

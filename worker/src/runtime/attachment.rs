@@ -9,7 +9,7 @@ use proto::ids::JobId;
 use proto::status::Cause;
 
 use super::error::RunError;
-use super::passed_streams::PassedStreams;
+use super::outputs::passed_streams::PassedStreams;
 use super::task::Task;
 
 #[derive(Debug)]

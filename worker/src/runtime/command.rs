@@ -15,25 +15,25 @@ use proto::description::{Runtime as RuntimeKind, Start};
 use proto::segment::CHANGED_PROGRAM;
 use proto::status::{Cause, TaskState};
 
-use super::baseline::FolderChange;
 use super::cancel::{Cancel, Wake};
 use super::checkpoints::Saver;
-use super::conclusion::{Conclusion, FAILURE_PAUSE, conclude, reads_of};
 use super::context::RuntimeContext;
 use super::error::RunError;
-use super::folder::TaskFolder;
-use super::input_writes;
-use super::invocation::{end_variable, progress};
-use super::listing::Private;
-use super::mirror::Mirror;
-use super::outputs;
-use super::program_watch::ProgramWatch;
-use super::read_wait::ReadWait;
-use super::remains::Remains;
+use super::folders::baseline::FolderChange;
+use super::folders::folder::TaskFolder;
+use super::inputs::input_writes;
+use super::inputs::read_wait::ReadWait;
+use super::mirrors::mirror::Mirror;
+use super::outputs::gathering;
+use super::outputs::listing::Private;
+use super::outputs::remains::Remains;
+use super::process::conclusion::{Conclusion, FAILURE_PAUSE, conclude, reads_of};
+use super::process::invocation::{end_variable, progress};
+use super::process::program_watch::ProgramWatch;
+use super::process::startup::Startup;
+use super::process::supervision::{Ended, Supervision};
 use super::setup::Setup;
 use super::stage::Stage;
-use super::startup::Startup;
-use super::supervision::{Ended, Supervision};
 use super::task::{Ending, Runtime, Task};
 use crate::cgroup::Cgroup;
 use crate::disk_space::{self, FoundCache};
@@ -368,7 +368,7 @@ impl CommandRuntime {
         let has_outputs =
             has_outputs && !(cancel.is_requeued() && ending.cause == Cause::Cancelled);
         let ending = if has_outputs {
-            outputs::gather(ending, &mut folder, &stage.sources, &self.context, task, cancel)
+            gathering::gather(ending, &mut folder, &stage.sources, &self.context, task, cancel)
         } else {
             ending
         };

@@ -11,7 +11,7 @@ use crate::spawn::{Blame, HelperDied};
 
 /// The reason why a task did not run to completion, or is not known to have.
 #[derive(Debug)]
-pub(super) enum RunError {
+pub(crate) enum RunError {
     /// The task is at fault. Carries a message for the user.
     Task(Cause, String),
     /// This worker lacks the program, the interpreter or the user. Carries a message for the user.

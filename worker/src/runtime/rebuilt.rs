@@ -16,10 +16,10 @@ use proto::ids::{Incarnation, TaskIndex};
 
 use super::cancel::Cancel;
 use super::context::RuntimeContext;
-use super::copy::copy;
 use super::error::RunError;
-use super::folder::{TaskFolder, WORK};
-use super::invocation::Invocation;
+use super::folders::folder::{TaskFolder, WORK};
+use super::inputs::copy::copy;
+use super::process::invocation::Invocation;
 use super::setup::Setup;
 use super::stage::Stage;
 use super::task::Task;

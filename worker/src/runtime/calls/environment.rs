@@ -8,7 +8,7 @@ use proto::description::{CONDA_PREFIX, Calls, memory_variable, thread_variables}
 use proto::name::Pointer;
 
 use crate::logic::capacity::{DEVICE_VARIABLE, DeviceVariables};
-use crate::runtime::software::Wish;
+use crate::runtime::process::software::Wish;
 use crate::runtime::task::Task;
 use crate::secrets::Secrets;
 use crate::spawn::programs::is_executable;

@@ -33,17 +33,18 @@ use crate::logic::{AttemptId, RunningStage, TaskEnd};
 use crate::running::{RunningGuard, RunningTask};
 use crate::runtime::cancel::Cancel;
 use crate::runtime::checkpoints::{Resumed, Saver, Surroundings};
-use crate::runtime::conclusion::{Conclusion, conclude, reads_of};
 use crate::runtime::context::RuntimeContext;
-use crate::runtime::disk_watch::DiskWatch;
 use crate::runtime::error::RunError;
-use crate::runtime::invocation::progress;
-use crate::runtime::listing::{Private, Sources};
-use crate::runtime::read_wait::patiently;
-use crate::runtime::stable_paths::StablePaths;
-use crate::runtime::supervision::{EXIT_KILLED, SAMPLE};
+use crate::runtime::folders::disk_watch::DiskWatch;
+use crate::runtime::folders::stable_paths::StablePaths;
+use crate::runtime::inputs::read_wait::patiently;
+use crate::runtime::name_of;
+use crate::runtime::outputs::gathering;
+use crate::runtime::outputs::listing::{Private, Sources};
+use crate::runtime::process::conclusion::{Conclusion, conclude, reads_of};
+use crate::runtime::process::invocation::progress;
+use crate::runtime::process::supervision::{EXIT_KILLED, SAMPLE};
 use crate::runtime::task::{Ending, RemainingTasks, Task};
-use crate::runtime::{name_of, outputs};
 use crate::spawn::Frozen;
 
 /// The time from sending a batch to its deadline: twice the length of a piece.
@@ -655,7 +656,7 @@ impl<'a> Run<'a> {
             }
         }
         let folder = interpreter.folder();
-        let ending = outputs::gather(
+        let ending = gathering::gather(
             ending,
             folder,
             &Sources { private, ..Sources::default() },

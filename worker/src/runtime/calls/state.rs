@@ -12,8 +12,8 @@ use proto::time::Instant;
 use super::environment::Environment;
 use crate::cgroup::Cgroup;
 use crate::inputs::{LineReader, Prepared};
-use crate::runtime::folder::TaskFolder;
-use crate::runtime::software::Software;
+use crate::runtime::folders::folder::TaskFolder;
+use crate::runtime::process::software::Software;
 use crate::spawn::Running;
 
 /// A stored file or tree that the interpreter may read.

@@ -13,7 +13,7 @@ use super::wire;
 use crate::inputs::{InputError, missing};
 use crate::runtime::cancel::Cancel;
 use crate::runtime::context::RuntimeContext;
-use crate::runtime::supervision::SAMPLE;
+use crate::runtime::process::supervision::SAMPLE;
 
 /// A reply ends with the first segment that takes it beyond this size or this time. Later calls
 /// probably need the following results, but the current call must not wait long for them.

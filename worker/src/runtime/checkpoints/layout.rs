@@ -9,7 +9,7 @@ use client::{Client, ClientError, Lineage};
 use proto::ids::JobId;
 use serde::{Deserialize, Serialize};
 
-use crate::runtime::folder::{SCRATCH, WORK};
+use crate::runtime::folders::folder::{SCRATCH, WORK};
 
 /// The folders of a task that are saved. The second exists only with `--workdir`.
 pub(super) const FOLDERS: [&str; 2] = [SCRATCH, WORK];
@@ -90,7 +90,7 @@ impl Surroundings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::stable_paths::outside_target;
+    use crate::runtime::folders::stable_paths::outside_target;
 
     #[test]
     fn a_link_leads_to_the_same_thing_in_the_next_attempt() {

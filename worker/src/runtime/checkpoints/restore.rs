@@ -26,11 +26,11 @@ use crate::inputs::dates::time_ago;
 use crate::inputs::placeholders::origin;
 use crate::inputs::{InputError, missing, unreadable};
 use crate::runtime::cancel::Cancel;
-use crate::runtime::copy::{OWN_FOLDER, give};
 use crate::runtime::error::RunError;
-use crate::runtime::folder::{SCRATCH, TaskFolder, WORK};
-use crate::runtime::inside::{open_inside, open_root};
-use crate::runtime::listing::STREAMS;
+use crate::runtime::folders::folder::{SCRATCH, TaskFolder, WORK};
+use crate::runtime::inputs::copy::{OWN_FOLDER, give};
+use crate::runtime::outputs::inside::{open_inside, open_root};
+use crate::runtime::outputs::listing::STREAMS;
 use crate::runtime::task::Task;
 use crate::spawn::TaskUser;
 

@@ -29,9 +29,9 @@ use crate::checkpoint::by_short_path;
 use crate::disk_space::Usage;
 use crate::runtime::cancel::Cancel;
 use crate::runtime::context::RuntimeContext;
-use crate::runtime::copy::give;
-use crate::runtime::folder::TaskFolder;
-use crate::runtime::stamp::Stamp;
+use crate::runtime::folders::folder::TaskFolder;
+use crate::runtime::inputs::copy::give;
+use crate::runtime::outputs::stamp::Stamp;
 use crate::runtime::task::Task;
 
 const NEVER_ASKED: &str = "the task has no checkpoint, because it never called `remuda checkpoint`; \

@@ -20,8 +20,8 @@ use super::pace::Pace;
 use super::snapshot::{OUTAGE, StoredTree, TaskFiles, unstored};
 use crate::checkpoint::{NOT_DUE, SAVED, When};
 use crate::runtime::cancel::Cancel;
-use crate::runtime::stamp::FILE_CLOCK_TICK;
-use crate::runtime::streams::{StreamLengths, WHOLE_STREAMS, stream_lengths};
+use crate::runtime::outputs::stamp::FILE_CLOCK_TICK;
+use crate::runtime::outputs::streams::{StreamLengths, WHOLE_STREAMS, stream_lengths};
 use crate::spawn::Frozen;
 
 /// The time for a task to send its request after it has connected.

@@ -22,13 +22,13 @@ use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat
 
 use super::layout::{BEFORE, FACTS, FOLDERS, Facts, Surroundings};
 use crate::inputs::is_outage;
-use crate::runtime::folder::{SCRATCH, WORK};
-use crate::runtime::inside::{open_inside, open_root};
-use crate::runtime::listing::{STREAMS, below, shown};
-use crate::runtime::shown_inputs::ShownInputs;
-use crate::runtime::stable_paths::{outside_target, seen_folder};
-use crate::runtime::stamp::Stamp;
-use crate::runtime::streams::{StreamLengths, copy_streams};
+use crate::runtime::folders::folder::{SCRATCH, WORK};
+use crate::runtime::folders::stable_paths::{outside_target, seen_folder};
+use crate::runtime::inputs::shown_inputs::ShownInputs;
+use crate::runtime::outputs::inside::{open_inside, open_root};
+use crate::runtime::outputs::listing::{STREAMS, below, shown};
+use crate::runtime::outputs::stamp::Stamp;
+use crate::runtime::outputs::streams::{StreamLengths, copy_streams};
 use crate::secrets::Secrets;
 use crate::spawn::TaskUser;
 

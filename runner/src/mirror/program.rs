@@ -1,0 +1,157 @@
+//! Finds out whether a worker would start the same program as the user's shell.
+
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use client::Code;
+use terminal::failure::Failure;
+use terminal::output;
+
+use crate::command::functions;
+use crate::command::template::BUILT_IN;
+use crate::flags::Run;
+use crate::items::sources;
+use crate::mirror::paths::program_in;
+use crate::mirror::scripts;
+use crate::mirror::scripts::CommandCode;
+
+/// The commands of bash that differ from the programs with their names.
+const ALSO_BUILT_IN: [&str; 6] = ["[", "echo", "kill", "printf", "pwd", "test"];
+
+/// Returns true if only bash starts the first word of a command as the user's shell would.
+pub(crate) fn needs_shell(program: &[u8], flags: &Run) -> bool {
+    // An image has its own programs, and may lack bash.
+    let may_differ = || {
+        ALSO_BUILT_IN.iter().any(|name| name.as_bytes() == program)
+            || std::env::var_os("BASH_ENV").is_some_and(|file| !file.is_empty())
+            || is_beyond_workers(Path::new(OsStr::from_bytes(program)), flags)
+    };
+    functions::find(program).is_some() || flags.image.is_none() && may_differ()
+}
+
+/// Workers pass over the relative folders of the `PATH`, such as `node_modules/.bin`, and start no script
+/// without `#!`.
+fn is_beyond_workers(program: &Path, flags: &Run) -> bool {
+    let given = flags.environment.iter().find_map(|text| text.as_bytes().strip_prefix(b"PATH="));
+    let path = given.map(|path| OsStr::from_bytes(path).into()).or(std::env::var_os("PATH"));
+    let folders = Vec::from_iter(std::env::split_paths(&path.unwrap_or_default()));
+    // Bash takes a first `~` for the home folder.
+    let is_at_home = |file: &Path| {
+        let inside = file.strip_prefix("~").ok().zip(std::env::home_dir());
+        inside.is_some_and(|(inside, home)| home.join(inside).is_file())
+    };
+    folders.iter().map(|folder| folder.join(program)).any(|file| {
+        file.is_relative() && (file.is_file() || is_at_home(&file)) || is_bare_script(&file)
+    })
+}
+
+/// Returns a hint if the first word of the command may be no program of this machine.
+pub(crate) fn hint_for_unknown(flags: &Run) -> Option<String> {
+    let word = sources::command_of(flags).into_iter().next()?;
+    if word == b"{}" || word.ends_with(b"sh -c {}") {
+        return Some(
+            "each item is one word; if they are command lines, give no command".to_owned(),
+        );
+    }
+    let name = String::from_utf8(word.strip_suffix(b" {}").unwrap_or(&word).to_vec())
+        .ok()
+        .filter(|name| name.bytes().all(template::shell::is_of_name))?;
+    let path = std::env::var_os("PATH")?;
+    let is_known = flags.image.is_some()
+        || flags.conda.is_some()
+        || BUILT_IN.contains(&name.as_str())
+        || functions::find(name.as_bytes()).is_some()
+        || std::env::split_paths(&path).any(|folder| folder.join(&name).is_file());
+    (!is_known)
+        .then(|| format!("if {name} is a function of your shell, `export -f {name}` comes first"))
+}
+
+/// Says so if this shell finds a program of the command in its venv or in the current folder. A worker has
+/// another one with that name.
+pub(crate) fn note_own(
+    flags: &Run,
+    folder: &Path,
+    command: &CommandCode,
+    variables: &[(String, OsString)],
+) {
+    let has_own_path = flags.image.is_some()
+        || flags.conda.is_some()
+        || variables.iter().any(|(name, _)| name == "PATH");
+    let Some(path) = std::env::var_os("PATH").filter(|_| !has_own_path) else { return };
+    let environments = ["VIRTUAL_ENV", "CONDA_PREFIX"].into_iter().filter_map(std::env::var_os);
+    let mut own = Vec::from_iter(environments.filter(|it| !it.is_empty()).map(PathBuf::from));
+    own.push(folder.to_owned());
+    let line = command.line();
+    let mut names = BTreeSet::from_iter(command.all().chain([&line]).flat_map(|it| it.programs()));
+    names.retain(|name| *name != "remuda" && !name.contains('/'));
+    let note = names.into_iter().find_map(|name| {
+        let file = program_in(&path, name)?;
+        let is_own = file.is_relative() || own.iter().any(|folder| file.starts_with(folder));
+        is_own.then(|| {
+            format!(
+                "{name} is {} in this shell, but tasks get that of their worker: name the program by its \
+                 path",
+                file.display()
+            )
+        })
+    });
+    output::notes(Code::OtherProgram, note);
+}
+
+fn is_bare_script(file: &Path) -> bool {
+    scripts::magic_of(file).is_some_and(|magic| !matches!(&magic, b"#!" | b"\x7fE"))
+}
+
+/// Fails if tasks in a mirror would look for programs under the absolute path of the current folder. Without
+/// a word, they would get those of the worker.
+pub(crate) fn refuse_absolute_search(
+    flags: &Run,
+    folder: &Path,
+    command: &CommandCode,
+    variables: &[(String, OsString)],
+) -> Result<(), Failure> {
+    const HINT: &str = "name the program by a relative path, as in --include venv venv/bin/python; \
+                        on a shared disk, --in-place works";
+    if let Some(venv) = activated_venv(flags, command) {
+        let text = format!("`activate` has the absolute path of {venv:?}, which workers lack");
+        return Err(Failure::usage(text).hint(HINT));
+    }
+    for (name, value) in variables.iter().filter(|(name, _)| name.ends_with("PATH")) {
+        let is_inside = |entry: &PathBuf| {
+            entry.is_absolute()
+                && entry.is_dir()
+                && entry.canonicalize().is_ok_and(|real| real.starts_with(folder))
+        };
+        if let Some(entry) = std::env::split_paths(value).find(is_inside) {
+            let text =
+                format!("{name} has {}, but workers have this folder elsewhere", entry.display());
+            return Err(Failure::usage(text)
+                .hint(format!("write that folder as a relative path, or {HINT}")));
+        }
+    }
+    Ok(())
+}
+
+/// Returns a venv that travels with the tasks, if the command or its scripts may activate it.
+fn activated_venv(flags: &Run, command: &CommandCode) -> Option<PathBuf> {
+    let text = Vec::from_iter(command.shell_texts()).join("\n").replace(['"', '\''], "");
+    let lines = template::shell::lines_without_comments(&text);
+    let mut commands = lines.flat_map(|line| line.split([';', '&', '|']));
+    commands.find_map(|command| {
+        let (before, _) = command.split_once("/bin/activate")?;
+        let mut words =
+            before.split_whitespace().skip_while(|word| !["source", "."].contains(word));
+        let venv = Path::new(words.nth(1)?);
+        let is_venv = |folder: &&Path| folder.join("pyvenv.cfg").is_file();
+        // A computed path can lead only to one that is included.
+        let included = flags.include.iter().map(PathBuf::as_path).filter(|_| before.contains('$'));
+        Some(venv)
+            .filter(|venv| venv.is_relative())
+            .into_iter()
+            .chain(included)
+            .find(is_venv)
+            .map(Path::to_owned)
+    })
+}
