@@ -194,7 +194,7 @@ catalogue! {
         Overlap = "overlap",
         /// Processes that a task had left running were killed.
         KilledProcesses = "killed_processes",
-        /// A task has ended with 0 after it wrote to a full disk.
+        /// On a worker before 0.6.0, a task has ended with 0 after it wrote to a full disk. Reuse passes over it.
         FullDisk = "full_disk",
         /// A task has printed a secret.
         MaskedSecret = "masked_secret",

@@ -179,46 +179,20 @@ fn a_task_that_prints_more_than_the_disk_holds_fails() {
 }
 
 #[test]
-fn a_task_that_ends_with_0_after_it_wrote_to_a_full_disk_gets_a_notice_and_is_not_reused() {
+fn a_task_that_ends_with_0_after_it_wrote_to_a_full_disk_has_failed() {
     if !has(Need::Root) {
         return;
     }
     let (cluster, _reported) = workerless();
     let disk = SmallDisk::mount(cluster.place().join("disk"), "256m");
     let _worker = Worker::start(&cluster, &disk.folder().join("worker"), "slots = 1", None);
-    for script in
-        ["cat /dev/zero >all 2>&-; sleep 2; rm all", "cat /dev/zero >$TMPDIR/all 2>&- || :"]
-    {
+    for script in [
+        "cat /dev/zero >all 2>&-; seq 100000 >out; sleep 2; rm all",
+        "cat /dev/zero >$TMPDIR/all 2>&- || :",
+    ] {
         let job = submit(&cluster, &[], script);
-        cluster.says(&format!("remuda wait {job}"), 0, "the worker's disk was full");
+        assert_eq!(outcome(&cluster, &job), is("failed", 0, "disk_full"), "{script}");
     }
-    cluster.prints(
-        r#"mkdir -m 777 marks
-        work='echo $REMUDA_INDEX >>$0; test $REMUDA_INDEX = 0 -o -e $0.room || cat /dev/zero >all 2>&- || :'
-        for flag in --reuse --reuse=tasks; do
-            send() { remuda submit --wait --name disk$flag $flag --array 0-1 -- sh -c "$work" $PWD/marks/$flag >&2; }
-            send; touch marks/$flag.room; send; send; xargs <marks/$flag
-        done"#,
-        "0 1 0 1\n0 1 1\n",
-    );
-}
-
-#[test]
-#[ignore = "make test-long"]
-fn reuse_finds_a_full_disk_among_more_notices_than_the_masters_name() {
-    if !has(Need::Root) {
-        return;
-    }
-    let (cluster, _reported) = workerless();
-    let disk = SmallDisk::mount(cluster.place().join("disk"), "256m");
-    let _worker = Worker::start(&cluster, &disk.folder().join("worker"), "slots = 1", None);
-    // Each task gets a notice of its dropped file. The masters name all but the last.
-    cluster.prints(
-        r#"work='echo >dropped; test $REMUDA_INDEX != 1000 || cat /dev/zero >all 2>&- || :'
-        send() { remuda submit "$@" --name disk --reuse --array 0-1000 -- sh -c "$work" 2>&1; }
-        send --wait >said; send | grep -o 'written to a full disk'"#,
-        "written to a full disk\n",
-    );
 }
 
 #[test]
@@ -274,7 +248,7 @@ fn a_task_that_has_met_a_full_disk_saves_no_checkpoint() {
     let _worker = Worker::start(&cluster, &disk.folder().join("worker"), "slots = 1", None);
     let script = "cat /dev/zero >all; sleep 2; rm all; ! remuda checkpoint";
     let job = submit(&cluster, &["--checkpoint", "0"], script);
-    assert_eq!(ended(&cluster, &job)["done"], 1);
+    assert_eq!(outcome(&cluster, &job), is("failed", 0, "disk_full"));
     cluster.says(&format!("remuda logs {job} --stderr >&2"), 0, "met a full disk");
 }
 

@@ -36,9 +36,6 @@ pub(crate) const EXIT_KILLED: i32 = -9;
 /// memory is the machine's fault.
 const START_BYTES: u64 = 8 << 20;
 
-const MET_FULL_DISK: &str = "the worker's disk was full while the task wrote to it; if the task has \
-                             ignored an error, its files are incomplete";
-
 const CUT_SHORT: &str = "processes that the task had left running were killed, so their output may be \
                          incomplete: end the script with `wait`, or stop them";
 
@@ -225,7 +222,7 @@ impl<'a> Supervision<'a> {
                     if stderr_error.is_some_and(|it| [libc::ENOSPC, libc::EDQUOT].contains(&it)) {
                         self.disk.note_failed_write();
                     }
-                    let end = self.doubt_after_full_disk(self.end(exit_code), folder);
+                    let end = self.fail_after_full_disk(self.end(exit_code), folder);
                     let was_full = self.disk.was_full || self.has_outgrown_disk;
                     let has_whole_files = self.excess().is_none() && self.disk.has_whole_files();
                     return Ok(Ended {
@@ -265,17 +262,11 @@ impl<'a> Supervision<'a> {
         }
     }
 
-    /// Released scripts may deal with a full disk themselves, so their exit code holds, with a notice. A run
-    /// or a flow would put cut files in the place of the user's, so its task fails.
-    fn doubt_after_full_disk(&self, end: End, folder: &mut TaskFolder) -> End {
-        if end != End::Succeeded || !self.disk.has_met_full_disk(folder) {
-            return end;
-        }
-        let options = &self.task.spec.options;
-        if options.mirrored.is_some() || options.step_plan.is_some() {
+    /// A program may ignore the error of a write, and leave a cut file.
+    fn fail_after_full_disk(&self, end: End, folder: &TaskFolder) -> End {
+        if end == End::Succeeded && self.disk.has_met_full_disk(folder) {
             return End::Failed { exit_code: 0, cause: Cause::DiskFull };
         }
-        folder.explain(&write_notice(Code::FullDisk, MET_FULL_DISK));
         end
     }
 
