@@ -17,12 +17,9 @@ use crate::threads::Threads;
 /// The time for which an upload may send nothing.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The sending end of an answer's body.
-pub(crate) type Pieces = mpsc::Sender<Result<Bytes>>;
-
 /// Returns a body and its sending end. After an error the connection ends without the body's end, so
 /// that the client notices.
-pub(crate) fn channel() -> (Pieces, Received) {
+pub(crate) fn channel<T>() -> (mpsc::Sender<Result<T>>, Received<T>) {
     let (sender, pieces) = mpsc::channel(1);
     (sender, Received { first: None, pieces })
 }
@@ -46,7 +43,7 @@ pub(crate) async fn written(
     Ok(Body::from_stream(received))
 }
 
-pub(crate) struct Writer(Pieces);
+pub(crate) struct Writer(mpsc::Sender<Result<Bytes>>);
 
 impl Write for Writer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -59,13 +56,13 @@ impl Write for Writer {
     }
 }
 
-pub(crate) struct Received {
-    first: Option<Bytes>,
-    pieces: mpsc::Receiver<Result<Bytes>>,
+pub(crate) struct Received<T> {
+    first: Option<T>,
+    pieces: mpsc::Receiver<Result<T>>,
 }
 
-impl Stream for Received {
-    type Item = io::Result<Bytes>;
+impl<T: Unpin> Stream for Received<T> {
+    type Item = io::Result<T>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         match self.first.take() {

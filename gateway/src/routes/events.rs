@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
 use axum::extract::Request;
+use axum::response::sse::{self, Sse};
 use axum::response::{IntoResponse, Response};
 use remuda::Uuid;
 use remuda::view::{Event, EventFilter, EventKind};
@@ -15,7 +15,7 @@ use super::inputs::page_size;
 use crate::call::Call;
 use crate::pipe;
 use crate::problem::{Code, Result};
-use crate::route::{Output, Route, json};
+use crate::route::{Output, Route};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -107,23 +107,21 @@ async fn stream(call: Call, mut query: EventQuery, request: Request) -> Result<R
     let (mut found, (sender, received)) = (read(cursor).await?, pipe::channel());
     let follow = async move {
         // An ID without data moves the client's cursor, so that a resumed stream misses nothing.
-        let mut text = format!("id: {cursor}\n\n");
+        let with_id = |id: u64| sse::Event::default().id(id.to_string());
+        sender.send(Ok(with_id(cursor))).await.ok()?;
         let mut comment_due = Instant::now() + COMMENT_INTERVAL;
         let problem = loop {
             for event in &found.events {
-                text += &format!(
-                    "id: {}\ndata: {}\n",
-                    event.id,
-                    String::from_utf8_lossy(&json(event).ok()?)
-                );
+                let data = serde_json::to_string(event).ok()?;
+                sender.send(Ok(with_id(event.id).data(data))).await.ok()?;
             }
             cursor = found.cursor;
             if Instant::now() >= comment_due {
-                text += &format!(": still here\nid: {cursor}\n\n");
+                sender.send(Ok(with_id(cursor).comment("still here"))).await.ok()?;
                 comment_due = Instant::now() + COMMENT_INTERVAL;
             }
-            if !text.is_empty() || sender.is_closed() {
-                sender.send(Ok(Bytes::from(std::mem::take(&mut text)))).await.ok()?;
+            if sender.is_closed() {
+                return None;
             }
             sleep(if found.has_more { Duration::ZERO } else { POLL_INTERVAL }).await;
             found = match read(cursor).await {
@@ -134,12 +132,10 @@ async fn stream(call: Call, mut query: EventQuery, request: Request) -> Result<R
                 Ok(found) => found,
             };
         };
-        sender.send(Ok([b": ", &json(&problem).ok()?[..], b"\n"].concat().into())).await.ok()
+        let comment = serde_json::to_string(&problem).ok()?;
+        sender.send(Ok(sse::Event::default().comment(comment))).await.ok()
     };
     tokio::spawn(async move { (follow.await, permit) });
-    Ok((
-        [("content-type", "text/event-stream"), ("x-accel-buffering", "no")],
-        Body::from_stream(received),
-    )
+    Ok(([("cache-control", "no-store"), ("x-accel-buffering", "no")], Sse::new(received))
         .into_response())
 }
