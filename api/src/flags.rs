@@ -19,7 +19,6 @@ mod submit;
 pub use self::array::Numbers;
 pub use self::common::{ClusterArgs, OutputArgs, local_path};
 pub(crate) use self::directives::has_directives;
-pub(crate) use self::items::Items;
 pub use self::items::is_mark;
 pub use self::layers::variables;
 pub use self::parameters::read as parameter;

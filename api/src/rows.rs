@@ -28,6 +28,9 @@ const CONVERTED_BYTES: u64 = 4 << 30;
 /// The cell with which R and pandas say that there is no value.
 pub(crate) const NOT_AVAILABLE: &str = "NA";
 
+/// The values of sources that `:::+` links: a row for each item, with a value for each source.
+pub(crate) type Items = Vec<Vec<Vec<u8>>>;
+
 /// The text of a list or table.
 #[derive(Clone, Debug)]
 pub enum RowSource {

@@ -933,8 +933,7 @@ struct node_registered {
     uint64_t balancers_length;
     uint8_t is_drained;
     uint64_t worker_count;
-    uint8_t copy_job_inputs;
-    uint8_t stream_files;
+    uint16_t reserved_9;
 };
 
 /* Lists the roster. Answered by `node_entry` records under the same request id, then `list_end`. */

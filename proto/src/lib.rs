@@ -37,7 +37,7 @@ pub mod tree;
 pub mod wire;
 
 /// The newest data format that this version reads. Formats 1 to 5 are released, in 0.1.0 to 0.5.0,
-/// and never change. The next change of stored state raises this to 6.
+/// and never change. Format 6 takes further changes until it is released.
 pub const FORMAT: u32 = 6;
 
 /// The data format of the previous release. Nodes that read no less run beside this version.

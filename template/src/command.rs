@@ -223,6 +223,9 @@ mod tests {
             (&["python3", "-c", "open('{f}')"], None),
             (&["ssh", "host", "cat", "{f}"], None),
             (&["sh", "-c", "echo cat {f} | sh"], None),
+            (&["sh", "-c", "echo echo {f} | sh"], None),
+            (&["sh", "-c", "echo \"true; echo {f}\" | sh"], None),
+            (&["sh", "-c", "bash <<<\"echo {f}\""], None),
             (&["sh", "-c", "cat <<E\n{f}\nE"], None),
         ];
         for (command, wanted) in table {

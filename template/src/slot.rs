@@ -180,7 +180,16 @@ impl Slot {
         };
         let start = before.trim_end_matches(['\'', '"']);
         let rest = after.trim_start_matches(['\'', '"', ' ']);
-        let is_whole_script = ["echo ", "<<<", "<<< "].iter().any(|it| start.ends_with(it))
+        let begins_command = |text: &str| {
+            text.trim_end_matches(' ')
+                .chars()
+                .next_back()
+                .is_none_or(|last| ";&|(\n".contains(last))
+        };
+        let is_first_word = start.strip_suffix("echo ").is_some_and(begins_command)
+            || start.trim_end().ends_with("<<<");
+        let is_whole_script = is_first_word
+            && Place::after(start.as_bytes()).is(Quoting::Bare)
             && (rest.is_empty() || rest.starts_with(['|', ')']));
         if !is_whole_script {
             self.place.interpreter = Some(further_shell.to_owned());
@@ -202,7 +211,8 @@ impl Slot {
     pub fn is_surely_meant(&self) -> bool {
         let is_in_code = self.place.interpreter.is_some() || self.place.is(Quoting::Unknown);
         let is_code = is_in_code && (self.is_statement() || self.is_key() || self.is_in_f_string())
-            || (is_in_code || self.place.is(Quoting::Single)) && self.follows_sigil();
+            || (is_in_code || self.place.is(Quoting::Single)) && self.follows_sigil()
+            || self.place == Place::default() && self.before.ends_with('%');
         let is_foreign = self.name.split_once([':', '[']).is_some_and(|(head, rest)| {
             FOREIGN_HEADS.contains(&head.trim_end_matches('s'))
                 && !rest.starts_with([' ', '.', '"', '$'])
@@ -318,5 +328,6 @@ mod tests {
         ] {
             assert!(!is_meant(text), "{text}");
         }
+        assert!(!Slots::of_argument(b"%{http_code}", &|_| false).all[0].is_surely_meant());
     }
 }

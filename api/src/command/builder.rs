@@ -62,7 +62,7 @@ pub struct Command {
     pub(crate) tasks: Tasks,
     pub(crate) role: Role,
     /// The sources after `:::`.
-    pub(crate) items: Vec<crate::flags::Items>,
+    pub(crate) items: Vec<crate::rows::Items>,
     /// The patterns of files, and the parameters with their values, from which a table is made.
     pub(crate) file_patterns: Vec<String>,
     pub(crate) parameters: Vec<(String, Vec<OsString>)>,

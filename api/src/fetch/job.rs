@@ -100,7 +100,8 @@ impl Job {
         let mut fetches = Vec::new();
         for (layout, choice) in layouts.iter().zip(tasks.choices(&done, layouts)?) {
             let (record, place) = read_record(&here, layout, &summary.name);
-            let conflicts = provenance.conflicts(&record, &here.join(layout.pattern()), client)?;
+            let conflicts =
+                provenance.conflicts(&record.sources.jobs, &here.join(layout.pattern()), client)?;
             let writer = Writer::new(client, &here, record, overwrites);
             fetches.push(Fetch { layout, choice, writer, place, conflicts, lacking: Vec::new() });
         }

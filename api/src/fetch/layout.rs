@@ -69,8 +69,9 @@ enum Fit {
 #[derive(Clone, Debug)]
 struct Chosen {
     name: PathBuf,
-    /// True if the path ends with that whole name, as `out/a/x.bam` does with `a/x.bam`.
-    ends_path: bool,
+    /// Set if its folder ends with those that the task's values give the path, as `new/a` does for
+    /// `out/{sample}/x.bam`: what stands before them.
+    base: Option<PathBuf>,
 }
 
 impl Choice {
@@ -96,9 +97,8 @@ impl Choice {
     /// Fails if a task's file lies in another folder than that of the first, as `tmp/b.bam` does beside `final/a.bam`.
     fn compare(&mut self, chosen: &Chosen) -> Result<()> {
         let first = self.first.get_or_insert_with(|| chosen.clone());
-        let is_as_deep = first.name.iter().count() == chosen.name.iter().count();
         if first.name.parent() == chosen.name.parent()
-            || first.ends_path && chosen.ends_path && is_as_deep
+            || first.base.is_some() && first.base == chosen.base
         {
             return Ok(());
         }
@@ -254,6 +254,15 @@ impl Layout {
         !ending.is_empty() && !ending.contains(&b'/') && file.name.ends_with(ending)
     }
 
+    /// See [`Chosen::base`].
+    fn base_of(&self, name: &Path, path: &Path) -> Option<PathBuf> {
+        let fixed_count = self.folder.components().filter(|it| *it != Component::CurDir).count();
+        let own = PathBuf::from_iter(path.parent()?.components().skip(fixed_count));
+        let folder = name.parent()?;
+        let base = folder.ancestors().nth(own.components().count())?;
+        folder.ends_with(&own).then(|| base.to_owned())
+    }
+
     /// Returns the file of a task that belongs at `path`, if the task has it.
     fn choose_file(
         &self,
@@ -273,7 +282,7 @@ impl Layout {
             [] => Ok(None),
             [file] => {
                 let name = name_of(file).to_owned();
-                choice.compare(&Chosen { ends_path: path.ends_with(&name), name })?;
+                choice.compare(&Chosen { base: self.base_of(&name, path), name })?;
                 Ok(Some(file.clone()))
             }
             ref files => {
@@ -498,20 +507,22 @@ mod tests {
 
     #[test]
     fn tasks_have_their_files_in_one_folder_or_in_those_of_their_paths() {
-        for (first, second, is_allowed) in [
-            (("final/a.bam", "out/a.bam"), ("final/b.bam", "out/b.bam"), true),
-            (("final/a.bam", "out/a.bam"), ("tmp/b.bam", "out/b.bam"), false),
-            (("final/a.bam", "out/final/a.bam"), ("b.bam", "out/final/b.bam"), false),
-            (("a/x.bam", "out/a/x.bam"), ("b/x.bam", "out/b/x.bam"), true),
-            (("a/x.bam", "out/a.bam"), ("b/x.bam", "out/b.bam"), false),
+        for (pattern, first, second, is_allowed) in [
+            ("out/{s}.bam", "final/a.bam", "final/b.bam", true),
+            ("out/{s}.bam", "final/a.bam", "tmp/b.bam", false),
+            ("out/{s}.bam", "a/x.bam", "b/x.bam", false),
+            ("out/final/{s}.bam", "final/a.bam", "b.bam", false),
+            ("out/{s}/x.bam", "new/a/x.bam", "new/b/x.bam", true),
+            ("out/{s}/x.bam", "new/a/x.bam", "tmp/b/x.bam", false),
         ] {
-            let chosen = |(name, path): (&str, &str)| Chosen {
-                name: name.into(),
-                ends_path: Path::new(path).ends_with(name),
+            let layout = Layout::parse(pattern).unwrap();
+            let chosen = |name: &str, sample| {
+                let path = pattern.replace("{s}", sample);
+                Chosen { name: name.into(), base: layout.base_of(name.as_ref(), path.as_ref()) }
             };
             let mut choice = Choice::default();
-            choice.compare(&chosen(first)).unwrap();
-            assert_eq!(choice.compare(&chosen(second)).is_ok(), is_allowed, "{second:?}");
+            choice.compare(&chosen(first, "a")).unwrap();
+            assert_eq!(choice.compare(&chosen(second, "b")).is_ok(), is_allowed, "{second}");
         }
     }
 }

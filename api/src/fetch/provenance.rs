@@ -11,7 +11,6 @@ use client::{Client, Lineage};
 use proto::ids::JobId;
 use serde::{Deserialize, Serialize};
 
-use super::record::Record;
 use crate::error::Result;
 use crate::local::submissions::{self, Submission, current_folder};
 
@@ -58,15 +57,15 @@ impl Provenance {
         self.submission.as_ref().map(|submission| submission.unix_us)
     }
 
-    /// Returns the jobs of a record whose files this job must leave. Those lie at `pattern`.
+    /// Returns the earlier jobs whose files this job must leave. Those lie at `pattern`.
     pub(super) fn conflicts(
         &self,
-        record: &Record,
+        earlier_jobs: &BTreeMap<u128, Provenance>,
         pattern: &Path,
         client: &Client,
     ) -> Result<BTreeMap<u128, Conflict>> {
         let mut conflicts = BTreeMap::new();
-        for earlier in record.sources.jobs.values() {
+        for earlier in earlier_jobs.values() {
             let conflict = self.conflict_with(earlier, pattern, client)?;
             conflicts.extend(conflict.map(|conflict| (earlier.job, conflict)));
         }

@@ -23,6 +23,9 @@ pub(crate) struct Writer<'a> {
     folder: &'a Path,
     pub(super) record: Record,
     overwrites: bool,
+    /// True if a file that is found equal counts as fetched. That lets the copy of a flow's folder go on. Elsewhere it
+    /// may be the user's original, which a task has passed through.
+    pub(crate) adopts_equal_files: bool,
     /// All paths that have an output, and those of them that are yet to get it.
     wanted: BTreeSet<PathBuf>,
     missing: BTreeSet<PathBuf>,
@@ -54,6 +57,7 @@ impl<'a> Writer<'a> {
             folder,
             record,
             overwrites,
+            adopts_equal_files: false,
             wanted: BTreeSet::new(),
             missing: BTreeSet::new(),
             blocked: Vec::new(),
@@ -78,11 +82,14 @@ impl<'a> Writer<'a> {
             Ok(found) => {
                 let content = written.content(&local, &found, output)?;
                 let mode = Some(output.mode);
+                let is_fetched = content.is_some_and(|content| written.contents.contains(&content));
                 if content == Some(wanted) && written.mode.or(mode) == mode {
-                    *written =
-                        Written { contents: vec![wanted], stamp: Some(stamp_of(&found)), mode };
+                    if is_fetched || self.adopts_equal_files {
+                        let stamp = Some(stamp_of(&found));
+                        *written = Written { contents: vec![wanted], stamp, mode };
+                    }
                     return Ok(Standing::Equal);
-                } else if content.is_some_and(|content| written.contents.contains(&content)) {
+                } else if is_fetched {
                     Standing::Fetched
                 } else {
                     Standing::Foreign

@@ -9,12 +9,9 @@ use template::{Slots, command, shell};
 use super::reading;
 use crate::command::{Command, Program};
 use crate::error::{Error, Result};
-use crate::rows::{Columns, list};
+use crate::rows::{Columns, Items, list};
 
 const MARKS: [&str; 4] = [":::", "::::", ":::+", "::::+"];
-
-/// The values of linked sources: a row for each item, with a value for each source.
-pub(crate) type Items = Vec<Vec<Vec<u8>>>;
 
 pub fn is_mark(word: &OsStr) -> bool {
     MARKS.iter().any(|mark| word == *mark)

@@ -19,17 +19,18 @@ Examples:
   remuda submit --each-file 'in/*.png' --get 'out/{stem}.jpg' -- convert {file} {stem}.jpg
   remuda submit --name count --table samples.csv --input reads={fastq} --reuse=rows -- wc -l {input:reads}
   remuda submit --input parts=job:align --wait -- sh -c 'cd \"$REMUDA_INPUTS\"/parts; xargs -I% cat %/stdout <\"$REMUDA_PARTS\"/parts'
+  remuda submit -- 'seq {} >numbers' ::: 10 100
   remuda logs align; remuda get job:align results
 
 Each task starts in an empty folder on a worker, with an empty standard input. It sees no file of this \
-machine unless you use --workdir, --input or --in-place. Remuda keeps its output, the files that it writes \
-to $REMUDA_OUTPUTS, and those that match --output.
+machine unless you use --workdir, --input or --in-place. Remuda keeps its output and the files that it \
+writes; with --output, only the matching ones and those in $REMUDA_OUTPUTS.
 
 A program such as ./x or dir/x is uploaded. An absolute path or a bare name must exist on the workers. A \
 script may set flags in lines such as `#REMUDA --cpus 4` before its first command; the command line wins.
 
 In arguments, --output and the path of an input, {index} is the task's number (0 without --array), {line} its \
-line, and {COLUMN} its field of the table. Inside shell or Python code, use $REMUDA_INDEX and $REMUDA_LINE.";
+line, {COLUMN} its field of the table, and {} its item after :::. Inside sh -c, values are quoted.";
 
 /// `remuda submit`.
 #[derive(Clone, Debug, Args)]
@@ -50,11 +51,11 @@ pub struct Submit {
     #[arg(value_parser = ["job", "tasks", "rows"], conflicts_with = "job")]
     pub(super) reuse: Option<String>,
     /// Keep each task's file for a path such as results/{sample}.bam, wait, and fetch it as
-    /// `remuda get --as` does. With --each-file, {dir} is the folder of {path} [repeatable]
+    /// `remuda get --as` does [repeatable]
     #[arg(long, value_name = "[OUTPUT=]PATH", conflicts_with = "file")]
     pub(super) get: Vec<OsString>,
-    /// Submit the jobs of a TOML file (- for standard input): each [[job]] has these flags as keys,
-    /// and `command`. One that begins with flow = "NAME" is a flow
+    /// Submit the flow in a TOML file, which begins with flow = "NAME". In another file (- for standard
+    /// input), each [[job]] has these flags as keys, and `command`
     #[arg(long, value_name = "FILE", value_parser = local_path(), conflicts_with_all = ["script", "command", "name", "job", "noop"])]
     pub(super) file: Option<PathBuf>,
     #[command(flatten)]
@@ -77,7 +78,7 @@ pub struct Submit {
     #[arg(long, value_name = "FILE", conflicts_with = "each_line", value_parser = local_path(), help_heading = TASKS)]
     pub(super) table: Option<PathBuf>,
     /// One task for each file that matches a pattern, such as 'in/*.{png,jpg}'. {file} is its copy on the
-    /// worker; for in/a.png, {path} is that text, {name} is a.png, and {stem} is a [repeatable]
+    /// worker; for in/a.png, {path} is that text, {dir} is in, {name} is a.png, and {stem} is a [repeatable]
     #[arg(long, value_name = "PATTERN", num_args = 1.., conflicts_with_all = ["each_line", "table"], help_heading = TASKS)]
     pub(super) each_file: Vec<String>,
     /// One task for each combination of values, such as lr=0.1,0.01, seed=1..5 or n=0..90:10; {NAME} is the task's

@@ -17,7 +17,7 @@ use template::placeholders::{Values, fill, fill_pattern, names};
 
 use super::graph::Graph;
 use super::history::{RunStep, RunTask, each_result, find_job};
-use super::project::{Project, state_file};
+use super::project::{Project, place_of_record};
 use super::run::FlowRun;
 use super::step::Get;
 use crate::error::{Error, Result};
@@ -31,14 +31,6 @@ struct Fetch<'a> {
     empty_folders: Vec<PathBuf>,
     /// None of them keeps the other files from being fetched.
     problems: Vec<String>,
-}
-
-fn place_of_record(folder: &Path, flow: &str) -> PathBuf {
-    state_file(folder, flow, "fetched")
-}
-
-pub(super) fn read_record(folder: &Path, flow: &str) -> Record {
-    Record::read(&place_of_record(folder, flow))
 }
 
 /// Returns a path with a task's values, none of which may lead it elsewhere.
@@ -121,11 +113,12 @@ impl FlowRun {
         for step in self.run.steps.iter().filter(|step| !step.gets.is_empty()) {
             fetch.add_step(step)?;
         }
-        let mut writer = Writer::new(client, folder, read_record(folder, flow), overwrites);
+        let place = place_of_record(folder, flow);
+        let mut writer = Writer::new(client, folder, Record::read(&place), overwrites);
+        writer.adopts_equal_files = true;
         for (path, output) in fetch.wanted.iter() {
             writer.plan(path, output)?;
         }
-        let place = place_of_record(folder, flow);
         writer.save(&place)?;
         let written = fetch.write(&mut writer);
         writer.save(&place)?;

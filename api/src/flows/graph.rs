@@ -9,8 +9,8 @@ use proto::flow::{INPUTS_FOLDER, InputKind, InputRule, SearchPath};
 use template::placeholders::{fill, names};
 use template::{Part, Slot};
 
-use super::fetch::read_record;
 use super::file::FlowSpec;
+use super::project::place_of_record;
 use super::rows;
 use super::search_path::ScriptsOnPath;
 use super::spec::{StepSpec, tidy};
@@ -64,7 +64,7 @@ impl Graph {
     pub(super) fn of(mut flow: FlowSpec) -> Result<Graph> {
         let specs = std::mem::take(&mut flow.steps);
         let mut graph = Graph { flow, steps: Vec::new(), notes: Notes::default() };
-        let fetched = read_record(&graph.flow.folder, &graph.flow.name);
+        let fetched = Record::read(&place_of_record(&graph.flow.folder, &graph.flow.name));
         let on_path = ScriptsOnPath::of(&graph.flow.folder);
         for spec in specs {
             let mut step = graph.with_rows(spec)?;
@@ -356,11 +356,16 @@ impl Graph {
             |table: &Table| table.positions(Role::Key).any(|column| of_sheet(table, column));
         let is_related =
             conditions.iter().any(|condition| of_sheet(&other.table, condition.column));
-        let has_foreign_namesake = step.table.positions(Role::Key).any(|column| {
-            let own = &step.table.columns[column];
-            other.table.position(&own.name).is_some_and(|namesake| {
-                other.table.columns[namesake].origin.is_empty() != own.origin.is_empty()
-            })
+        // This looks up only the parameters, because a sheet may have 100,000 columns.
+        let all_columns = step.table.columns.iter().chain(&other.table.columns);
+        let has_foreign_namesake = all_columns.filter(|it| it.origin.is_empty()).any(|parameter| {
+            match (step.table.position(&parameter.name), other.table.position(&parameter.name)) {
+                (Some(own), Some(namesake)) => {
+                    step.table.columns[own].role == Role::Key
+                        && of_sheet(&step.table, own) != of_sheet(&other.table, namesake)
+                }
+                _ => false,
+            }
         });
         let are_unrelated = !is_related && has_sheet(&step.table) && has_sheet(&other.table);
         if reference.columns.is_none() && (are_unrelated || has_foreign_namesake) {

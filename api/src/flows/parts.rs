@@ -1,6 +1,6 @@
 //! Says for each task which tasks and files it reads, and in which folders it sees them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::flow::{Content, InputKind, Part, StoredFile};
 use template::placeholders::{Values, fill, names};
@@ -46,6 +46,8 @@ pub(super) struct Parts<'a> {
     ranks: BTreeMap<&'a str, Ranks>,
     /// Those of the earliest run since which no column was removed.
     pub(super) first_headers: Headers,
+    /// The place of each column there, by its sheet and its name.
+    places: BTreeMap<String, BTreeMap<String, usize>>,
 }
 
 /// What a task wants of one input. A step that is off passes it on to one of its own.
@@ -63,14 +65,18 @@ impl<'a> Parts<'a> {
                 step.parent.map(|parent| ranks[&*graph.steps[parent].spec.name].clone());
             ranks.insert(&step.spec.name, ranks_in(step, inherited.unwrap_or_default()));
         }
-        Parts { graph, ranks, first_headers: first_headers(graph, earlier) }
+        let first_headers = first_headers(graph, earlier);
+        let places = first_headers
+            .iter()
+            .map(|(sheet, header)| (sheet.clone(), header.iter().cloned().zip(0..).collect()))
+            .collect();
+        Parts { graph, ranks, first_headers, places }
     }
 
     /// Also returns the column's place in its first header, so that moving columns renames nothing.
     fn rank(&self, step: &Step, column: &Column) -> (Rank, Option<usize>) {
         let name = column.name.to_lowercase();
-        let place =
-            self.first_headers[sheet_of(column)].iter().position(|first| *first == column.name);
+        let place = self.places[sheet_of(column)].get(&column.name).copied();
         let rank = match self.ranks[&*step.spec.name].get(&name) {
             None if place.is_none() => Rank::Added,
             _ if name == "sample" || name == "id" => Rank::Identity,
@@ -90,7 +96,7 @@ impl<'a> Parts<'a> {
         let rank = |column: &usize| self.rank(step, &table.columns[*column]);
         let mut candidates =
             Vec::from_iter(table.positions(Role::Key).filter(|column| !is_fixed(*column)));
-        candidates.sort_by_key(rank);
+        candidates.sort_by_cached_key(rank);
         let mut chosen = table.naming_columns(rows, &candidates);
         chosen.sort_by_key(|column| {
             let column = &table.columns[*column];
@@ -403,17 +409,18 @@ fn sheet_of(column: &Column) -> &str {
 
 fn first_headers(graph: &Graph, earlier: &Headers) -> Headers {
     let mut headers = Headers::new();
+    let mut known = BTreeSet::new();
     for step in &graph.steps {
         for column in step.base.columns.iter().chain(&step.table.columns) {
             let header = headers.entry(sheet_of(column).to_owned()).or_default();
-            if !header.contains(&column.name) {
+            if known.insert((sheet_of(column), &column.name)) {
                 header.push(column.name.clone());
             }
         }
     }
     for (sheet, header) in &mut headers {
-        if let Some(first) =
-            earlier.get(sheet).filter(|first| first.iter().all(|name| header.contains(name)))
+        if let Some(first) = earlier.get(sheet)
+            && first.iter().all(|name| known.contains(&(sheet.as_str(), name)))
         {
             header.clone_from(first);
         }

@@ -120,7 +120,12 @@ impl Project {
     }
 }
 
-pub(super) fn state_file(folder: &Path, flow: &str, ending: &str) -> PathBuf {
+/// Returns the place of the record of a flow's fetched files.
+pub(super) fn place_of_record(folder: &Path, flow: &str) -> PathBuf {
+    state_file(folder, flow, "fetched")
+}
+
+fn state_file(folder: &Path, flow: &str, ending: &str) -> PathBuf {
     state_folder(folder).join(format!("{flow}.{ending}"))
 }
 

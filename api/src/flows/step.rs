@@ -29,7 +29,7 @@ pub(super) struct Step {
     pub(super) gets: Vec<Get>,
     /// True if it or a step before it may skip a row. Only then do its tasks have reports.
     pub(super) may_skip: bool,
-    /// True if its tasks get the times of the project's files even without a makefile.
+    /// True if reuse compares the times of the project's files even without a makefile.
     pub(super) needs_times: bool,
     pub(super) search_path: SearchPath,
 }

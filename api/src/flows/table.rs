@@ -61,6 +61,7 @@ pub(super) enum Wanted {
 #[derive(Debug)]
 pub(super) struct Join {
     pub(super) conditions: Vec<Condition>,
+    fixed_columns: BTreeSet<usize>,
     rows_by_values: BTreeMap<Vec<Cell>, Vec<usize>>,
 }
 
@@ -185,12 +186,11 @@ impl Table {
 
     /// Returns the conditions of a join without brackets, in which this table reads the other.
     pub(super) fn shared_with(&self, other: &Table) -> Vec<Condition> {
+        let others = other.columns.iter().enumerate().rev();
+        let others = BTreeMap::from_iter(others.map(|(at, it)| ((&it.name, &it.origin), at)));
         let own = self.columns.iter().enumerate().filter(|(_, own)| own.role != Role::Extra);
         own.filter_map(|(position, own)| {
-            let column = other
-                .columns
-                .iter()
-                .position(|other| other.name == own.name && other.origin == own.origin)?;
+            let column = *others.get(&(&own.name, &own.origin))?;
             Some(Condition { column, wanted: Wanted::Same(position) })
         })
         .collect()
@@ -202,13 +202,15 @@ impl Table {
             BTreeSet::from_iter(rows.iter().map(|row| self.cells(*row, columns))).len()
         };
         let all_count = count(candidates);
-        let enough = (0..candidates.len()).find(|end| count(&candidates[..*end]) == all_count);
-        let mut chosen = candidates[..enough.unwrap_or(candidates.len())].to_vec();
-        for position in (0..chosen.len().saturating_sub(1)).rev() {
-            let column = chosen.remove(position);
-            if count(&chosen) < all_count {
-                chosen.insert(position, column);
-            }
+        // Each further column only adds to the count, so a search by halves finds the last one that is needed.
+        let mut chosen = Vec::new();
+        let mut ends = Vec::from_iter(0..=candidates.len());
+        loop {
+            let is_too_few =
+                |end: &usize| count(&[&candidates[..*end], &chosen].concat()) < all_count;
+            let Some(last) = ends.partition_point(is_too_few).checked_sub(1) else { break };
+            chosen.insert(0, candidates[last]);
+            ends.truncate(last + 1);
         }
         chosen
     }
@@ -267,7 +269,8 @@ pub(super) fn folder_name(text: &str) -> String {
 impl Join {
     pub(super) fn new(other: &Table, conditions: Vec<Condition>) -> Join {
         let columns = Vec::from_iter(conditions.iter().map(|condition| condition.column));
-        Join { rows_by_values: other.rows_by(&columns), conditions }
+        let rows_by_values = other.rows_by(&columns);
+        Join { conditions, fixed_columns: columns.into_iter().collect(), rows_by_values }
     }
 
     pub(super) fn wanted(&self, reader: &Table, row: usize) -> Vec<Cell> {
@@ -283,6 +286,6 @@ impl Join {
     }
 
     pub(super) fn fixes(&self, column: usize) -> bool {
-        self.conditions.iter().any(|condition| condition.column == column)
+        self.fixed_columns.contains(&column)
     }
 }

@@ -102,19 +102,16 @@ impl<'a> Table<'a> {
             while records.peek_line().trim_ascii_start().starts_with(b"#") {
                 let separator_count =
                     memchr::memchr_iter(self.header.separator, records.peek_line()).count();
+                let line = records.line;
+                records.skip_line();
                 if (self.width.saturating_sub(2).max(1)..self.header.names.len())
                     .contains(&separator_count)
                     || self.width == 1
                 {
                     let hint =
                         "remove it if it is a comment, or put its first cell in double quotes";
-                    return Some(Err(self.wrong(
-                        records.line,
-                        "begins with #, but could be a row",
-                        hint,
-                    )));
+                    return Some(Err(self.wrong(line, "begins with #, but could be a row", hint)));
                 }
-                records.skip_line();
             }
             let mut record = records.next()?;
             // A program writes a row of empty values with quotes, and a spreadsheet its spare rows without.

@@ -10,7 +10,7 @@ use template::placeholders::{looks_like_name, names};
 use template::{Part, PlaceholderValues, Slot};
 
 use crate::error::{Error, Result};
-use crate::rows::Columns;
+use crate::rows::{Columns, FILE_INPUT};
 
 /// The placeholders of `remuda run` that other jobs lack, and the programs that have the same.
 const OF_ITEMS: [&str; 6] = ["", ".", "/", "//", "/.", "#"];
@@ -92,6 +92,7 @@ impl Names<'_> {
                 others.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
             let is_column = name == "index"
                 || name == "line" && self.offer.has_lines
+                || name == FILE_INPUT && self.inputs.contains(FILE_INPUT)
                 || header.iter().any(|it| it == name);
             if is_column && looks_like_name(name) && !other_words.any(|word| word == name) {
                 return Err(Error::invalid(format!(

@@ -107,6 +107,12 @@ impl ResolvedCommand {
         check_description(&job, &mut notes)?;
         self.read_row_files(&mut job, &mut notes)?;
         self.prepare_for_reuse(&mut job, &mut notes)?;
+        // Jobs without reuse get it too, because a later one may take their results.
+        let had_links = job.inputs.iter().any(|input| !input.entry.is_empty())
+            || !job.options.results.is_empty();
+        if had_links && command.role == Role::Job {
+            job.settings.environment.push((REAL_INPUTS_VARIABLE.into(), "1".into()));
+        }
         if !command.layouts.is_empty() {
             crate::fetch::check_layouts(&command.layouts, &job.tasks()?)?;
         }
@@ -297,10 +303,6 @@ impl ResolvedCommand {
         }
         if self.command.front_end != FrontEnd::Http {
             job.count_named_scripts();
-        }
-        if job.inputs.iter().any(|input| !input.entry.is_empty()) || !job.options.results.is_empty()
-        {
-            job.settings.environment.push((REAL_INPUTS_VARIABLE.into(), "1".into()));
         }
         Ok(())
     }

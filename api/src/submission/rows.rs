@@ -9,7 +9,7 @@ use client::{Code, JobTasks, TaskList};
 
 use crate::command::{Command, Tasks};
 use crate::error::{Error, Result};
-use crate::flags::Items;
+use crate::rows::Items;
 use crate::rows::{
     FILE_COLUMNS, FILE_INPUT, fields_of_file, matching_files, note_of_namesake, with_path_of_file,
 };

@@ -110,6 +110,11 @@ impl NamedFiles {
         self.outside.extend(found.outside);
     }
 
+    /// Returns true if one of the scripts has this word.
+    pub(crate) fn has_word(&self, word: &str) -> bool {
+        self.read.iter().any(|path| has(&start_of(path, SCRIPT_BYTES), word))
+    }
+
     /// Leaves out the line of the interpreter, which is a program of the workers.
     fn add_script(&mut self, script: &[u8]) {
         let skipped = usize::from(script.starts_with(b"#!"));

@@ -3,9 +3,7 @@
 //! A user leaves `--reuse` out after a change that Remuda cannot see, such as a tool's upgrade. The
 //! results from before that run must not come back.
 
-use proto::description::{
-    FullDescription, PROGRAM_VARIABLE, REAL_INPUTS_VARIABLE, SCRIPTS_VARIABLE,
-};
+use proto::description::{FullDescription, PROGRAM_VARIABLE, SCRIPTS_VARIABLE};
 use proto::ids::JobId;
 use proto::status::JobState;
 
@@ -133,7 +131,7 @@ impl Client {
         full.description = self.whole_description(full.description)?;
         remove_single_thread(&mut full.description);
         let variables = &mut full.description.environment;
-        let of_reuse = [SCRIPTS_VARIABLE, PROGRAM_VARIABLE, REAL_INPUTS_VARIABLE];
+        let of_reuse = [SCRIPTS_VARIABLE, PROGRAM_VARIABLE];
         variables.retain(|(name, _)| !of_reuse.contains(&name.as_str()));
         self.content_of(job.task_count(), &script, full).map(Some)
     }

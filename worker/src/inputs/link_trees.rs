@@ -14,11 +14,18 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 
-use super::view::NamedPath;
 use crate::runtime::remove_folder;
 
 const OPEN_FOLDER: u32 = 0o755;
 const READABLE_FOLDER: u32 = 0o555;
+
+/// An input, and where this worker has it.
+#[derive(Clone, Debug)]
+pub(crate) struct NamedPath {
+    /// Its path in `$REMUDA_INPUTS`.
+    pub(crate) name: String,
+    pub(crate) path: PathBuf,
+}
 
 /// The trees of one job.
 #[derive(Debug)]

@@ -21,9 +21,10 @@ use template::PlaceholderValues;
 use super::dates::Dates;
 use super::error::{InputError, refused};
 use super::fetch::Fetch;
+use super::link_trees::NamedPath;
 use super::mounted::input_of;
 use super::omissions;
-use super::view::{JobOutputsInput, NamedPath};
+use super::view::JobOutputsInput;
 use super::{Inputs, Shown, read_only};
 use crate::logic::job::JobSpec;
 

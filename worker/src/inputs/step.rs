@@ -35,7 +35,7 @@ pub(crate) struct InputFile {
     pub(crate) folder: String,
     pub(crate) file: OutputMatch,
     pub(crate) indexes: Vec<OutputMatch>,
-    /// The times of its files, by their paths inside it. Those of the project have any only for a build.
+    /// The times of its files, by their paths inside it.
     pub(crate) times: TimesByPath,
 }
 

@@ -12,7 +12,7 @@ use proto::ids::FileId;
 use super::change_watch::ChangeWatch;
 use super::error::InputError;
 use super::lines::LineReader;
-use super::link_trees::LinkTrees;
+use super::link_trees::{LinkTrees, NamedPath};
 use super::snapshot::Snapshot;
 use super::step::StepInputs;
 use crate::logic::job::JobSpec;
@@ -43,14 +43,6 @@ pub(crate) struct JobInputs {
     pub(super) copied_folders: Vec<PathBuf>,
     /// Begins with the first task that could change them.
     pub(super) watched: Mutex<Option<Watched>>,
-}
-
-/// An input, and where this worker has it.
-#[derive(Clone, Debug)]
-pub(crate) struct NamedPath {
-    /// Its path in `$REMUDA_INPUTS`.
-    pub(crate) name: String,
-    pub(crate) path: PathBuf,
 }
 
 #[derive(Debug)]

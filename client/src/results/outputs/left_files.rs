@@ -18,6 +18,13 @@ pub struct TaskFiles {
     pub left: Vec<Output>,
 }
 
+/// Who reads the files of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Audience {
+    Person,
+    Job,
+}
+
 impl TaskFiles {
     /// Takes outputs as they are stored, without a tree among them.
     pub(super) fn of(stored: Vec<Output>) -> TaskFiles {

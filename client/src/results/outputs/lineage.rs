@@ -11,6 +11,7 @@ use proto::tree::{Entry, Folder, Node};
 
 use super::cut::CutStreams;
 use super::get::write;
+use super::left_files::Audience;
 use super::reader::ResultReader;
 use super::selection::Selection;
 use super::tree::TreeWriter;
@@ -58,7 +59,7 @@ impl Client {
             });
             match &selection {
                 Some(selection) => write(&mut fetching, &selection.outputs, part)?,
-                None => self.each_result(lineage, cut, &mut |task, outputs| {
+                None => self.each_result(lineage, Audience::Job, cut, &mut |task, outputs| {
                     let path = part.join(task.to_string());
                     fetching.make_folder(FinalAttributes {
                         path: path.clone(),
@@ -92,7 +93,7 @@ impl Client {
     ) -> Result<(Pointer, u64), ClientError> {
         let round = self.ring()?.sweep_round;
         let found = (!path.is_empty())
-            .then(|| ResultReader::new(lineage.clone()).at(self, path, cut))
+            .then(|| ResultReader::new(lineage.clone()).at(self, path, Audience::Person, cut))
             .transpose()?;
         let pointer = match found {
             Some(OutputAt::Folder(outputs)) => self.put_outputs(&outputs)?,
@@ -112,7 +113,7 @@ impl Client {
             None => {
                 let mut writer = TreeWriter::new(self);
                 let mut entries = Vec::new();
-                self.each_result(lineage, cut, &mut |task, outputs| {
+                self.each_result(lineage, Audience::Person, cut, &mut |task, outputs| {
                     let node = Node::Folder(writer.folder(&outputs)?);
                     entries.push(Entry {
                         name: task.to_string().into_bytes(),
@@ -131,10 +132,11 @@ impl Client {
         Ok((pointer, round))
     }
 
-    /// Calls `visit` once for each task that is done and has outputs.
+    /// Calls `visit` once for each task that is done.
     pub(super) fn each_result(
         &self,
         lineage: &Lineage,
+        audience: Audience,
         cut: &mut CutStreams,
         visit: &mut dyn FnMut(u64, Vec<Output>) -> Result<(), ClientError>,
     ) -> Result<(), ClientError> {
@@ -142,10 +144,14 @@ impl Client {
         let mut outputs = self.outputs_in(lineage, &done);
         let mut silent = RangeSet::from_iter(done.iter().cloned());
         while let Some((task, files)) = outputs.next_files()? {
-            if !files.declared.is_empty() {
+            let files = match audience {
+                Audience::Person => files.into_all(),
+                Audience::Job => files.declared,
+            };
+            if !files.is_empty() {
                 silent.remove(task..task + 1);
-                cut.add(task, &files.declared);
-                visit(task, files.declared)?;
+                cut.add(task, &files);
+                visit(task, files)?;
             }
         }
         // Without a folder for each, a list of the tasks would shift against their rows.

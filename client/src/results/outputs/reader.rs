@@ -9,10 +9,11 @@ use proto::segment::{Output, TaskOutputs};
 use proto::status::{JobState, TaskState};
 
 use super::cut::CutStreams;
+use super::left_files::Audience;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::Lineage;
-use crate::results::output_paths::{OutputAt, all_outputs};
+use crate::results::output_paths::{OutputAt, all_outputs, at};
 use crate::results::sections::begin_segment;
 use crate::results::segment_map::{SegmentCache, SegmentMap};
 
@@ -87,13 +88,16 @@ impl ResultReader {
         &self,
         client: &Client,
         path: &[u8],
+        audience: Audience,
         cut: &mut CutStreams,
     ) -> Result<OutputAt, ClientError> {
         let (task, inside) = split(path)?;
-        let found = client
-            .task_files(self.outputs(client, task)?)?
-            .into_input(inside)
-            .ok_or_else(|| ClientError::NoOutput { task, path: lossy(inside) })?;
+        let files = client.task_files(self.outputs(client, task)?)?;
+        let found = match audience {
+            Audience::Person => at(files.into_all(), inside),
+            Audience::Job => files.into_input(inside),
+        };
+        let found = found.ok_or_else(|| ClientError::NoOutput { task, path: lossy(inside) })?;
         match &found {
             OutputAt::One(output) => cut.add(task, std::slice::from_ref(output)),
             OutputAt::Folder(outputs) => cut.add(task, outputs),

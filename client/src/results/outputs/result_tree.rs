@@ -14,6 +14,7 @@ use proto::status::BlockKind;
 use proto::tree::{Entry, Folder, ModificationTime, Node};
 
 use super::cut::CutStreams;
+use super::left_files::Audience;
 use super::reader::ResultReader;
 use super::selection::Selection;
 use super::tree::folder_of;
@@ -60,7 +61,7 @@ impl ResultTree {
         tree.with_root(&with_times(&folder, b"", &selection.times)?)
     }
 
-    /// Builds a folder for each task that is done and has outputs, and also returns those tasks. It reads
+    /// Builds a folder for each task that is done, and also returns those tasks. It reads
     /// each segment once, and no large output.
     pub fn of_all(
         client: &Client,
@@ -72,7 +73,7 @@ impl ResultTree {
         let mut entries = Vec::new();
         let mut tasks = Vec::new();
         let modified = Some(modified);
-        client.each_result(&reader.whole(), cut, &mut |task, outputs| {
+        client.each_result(&reader.whole(), Audience::Job, cut, &mut |task, outputs| {
             let mut node = |content: &OutputContent| Ok(tree.node(content, Some(task)));
             let node = Node::Folder(folder_of(&outputs, (Modes::ReadOnly, modified), &mut node)?);
             let name = task.to_string().into_bytes();

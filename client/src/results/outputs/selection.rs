@@ -11,6 +11,7 @@ use proto::status::OutputKind;
 
 use super::cut::CutStreams;
 use super::get::write;
+use super::left_files::Audience;
 use super::reader::ResultReader;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
@@ -38,7 +39,7 @@ impl Selection {
         path: &[u8],
         cut: &mut CutStreams,
     ) -> Result<Selection, ClientError> {
-        match reader.at(client, path, cut)? {
+        match reader.at(client, path, Audience::Job, cut)? {
             OutputAt::Folder(outputs) => {
                 Ok(Selection { outputs, is_file: false, times: TimesByPath::new() })
             }

@@ -11,7 +11,7 @@ use super::version::Version;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::files::named_files::{
-    NUMBERS, SCRIPT_BYTES, has, has_name_of_script, number_in, path_of, words,
+    NUMBERS, NamedFiles, SCRIPT_BYTES, has, has_name_of_script, number_in, path_of, words,
 };
 use crate::jobs::retry::RetryDraft;
 
@@ -96,7 +96,8 @@ impl Client {
         let (full, script) = self.describe_fully(job)?;
         let options = full.options();
         let job = self.whole_description(full.description)?;
-        Ok(mentions(&job, &options, &script, &[word], &mut Trees::new(self))? == Some(true))
+        let is_carried = mentions(&job, &options, &script, &[word], &mut Trees::new(self))?;
+        Ok(is_carried == Some(true) || NamedFiles::of(&job, &script, None).has_word(word))
     }
 
     /// Warns if the tasks of a retry read a number that differs from their first one.

@@ -144,7 +144,8 @@ impl StepTask {
         // The clock of files lags a little.
         let time = dates.latest.unwrap_or_else(|| time_ago(Duration::from_secs(1)));
         let layout = std::mem::take(&mut self.layout);
-        let times = step_times::moved_before(layout.times, time);
+        let mut times = step_times::moved_before(layout.times, time);
+        step_times::tell_apart(&mut times, &layout.folders, time);
         let selection = Selection::of_outputs(layout.outputs, times.clone());
         if selection.stored_files().next().is_some()
             && let Some(mounted) = inputs.show_alone(&selection, time)?

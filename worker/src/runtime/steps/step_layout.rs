@@ -18,6 +18,17 @@ pub(crate) struct StepLayout {
     pub(crate) paths: Vec<Vec<Vec<u8>>>,
     /// The times that the files had where they were made, as far as those are known.
     pub(crate) times: TimesByPath,
+    /// The files of the inputs by their folders, in the order of the rows.
+    pub(crate) folders: Vec<FolderOfFiles>,
+}
+
+/// An input that is a folder, or the folder of a row's single files.
+#[derive(Debug)]
+pub(crate) struct FolderOfFiles {
+    /// With a slash at its end.
+    pub(crate) path: Vec<u8>,
+    /// The paths of its files from there.
+    pub(crate) names: Vec<Vec<u8>>,
 }
 
 /// A file or folder at its path.
@@ -71,6 +82,8 @@ fn place(
     let mut clashing = BTreeSet::new();
     let mut paths = vec![Vec::new(); rules.len()];
     let mut times = TimesByPath::new();
+    let mut folders = Vec::<FolderOfFiles>::new();
+    let mut folder_positions = BTreeMap::new();
     for (input, InputFile { folder, file, times: own_times, .. }) in all() {
         let path = path_of(input, folder, file);
         if !own_times.is_empty() {
@@ -79,6 +92,18 @@ fn place(
             times.extend(
                 files.filter_map(|(old, new)| Some((new.name, *own_times.get(&old.name)?))),
             );
+        }
+        for (old, new) in file.outputs.iter().zip(file.moved_to(&path)) {
+            if old.kind != OutputKind::File || rules[input].kind == InputKind::Included {
+                continue;
+            }
+            let name = if old.name.is_empty() { file.file_name() } else { &old.name };
+            let Some(above) = new.name.strip_suffix(name) else { continue };
+            let position = *folder_positions.entry(above.to_vec()).or_insert_with(|| {
+                folders.push(FolderOfFiles { path: above.to_vec(), names: Vec::new() });
+                folders.len() - 1
+            });
+            folders[position].names.push(name.to_vec());
         }
         paths[input].push(path.clone());
         if let Some(other) = placed.insert(path, Placed { input, file }) {
@@ -110,5 +135,9 @@ fn place(
         outputs.extend(file.moved_to(path));
     }
     outputs.sort_by(|one, other| one.name.cmp(&other.name));
-    if clashing.is_empty() { Ok(StepLayout { outputs, paths, times }) } else { Err(clashing) }
+    if clashing.is_empty() {
+        Ok(StepLayout { outputs, paths, times, folders })
+    } else {
+        Err(clashing)
+    }
 }

@@ -44,6 +44,7 @@ fn everything_that_a_task_wrote_is_kept_and_nothing_else() {
     let wanted = [
         (OutputKind::Stdout, "", 0, "out\n"),
         (OutputKind::Stderr, "", 0, "err\n"),
+        (OutputKind::File, ".for-get/left", 0o644, "scratch\n"),
         (OutputKind::File, "a", 0o750, "2"),
         (OutputKind::File, "b", 0o644, "1"),
         (OutputKind::Folder, "d/closed", 0o500, ""),
