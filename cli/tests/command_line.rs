@@ -44,7 +44,7 @@ fn help_and_version_go_to_standard_output() {
         (&["--help"][..], "Exit codes: 0 success, 1 the job or the command failed"),
         (&["--version"], "remuda 0."),
         (&["submit", "--help"], "0-99:10"),
-        (&["submit", "--help"], "$REMUDA_LINE"),
+        (&["submit", "--help"], "{COLUMN}"),
         (&["dev", "--help"], "--no-restart"),
     ] {
         let output = remuda(folder.path(), arguments);

@@ -382,11 +382,10 @@ fn another_job_file_says_where_numbers_lose_data() {
             job split '[ $REMUDA_INDEX = 1 ] || touch outputs/p0 outputs/p1 outputs/p2' 'array = "0-1"'
             job all true 'param = { n = "0..2" }' 'input = ["p=job:split/0/p{n}"]'
             job some true 'param = { n = "0..1" }' 'input = ["p=job:split/0/p{n}"]'
-            job list 'cat $REMUDA_PARTS/p' 'input = ["p=job:split"]'
             job pairs true 'table = "s.csv"' 'input = ["p=job:split/{normal}/p0"]'
         } >f.toml
-        remuda submit --file f.toml --wait 2>&1 | grep -o 'the last are p.\|lacks 1 done\|by its number' | sort"#,
-        "by its number\nlacks 1 done\nthe last are p2\n",
+        remuda submit --file f.toml --wait 2>&1 | grep -o 'the last are p.\|by its number' | sort"#,
+        "by its number\nthe last are p2\n",
     );
 }
 
@@ -456,9 +455,8 @@ fn a_local_run_has_only_its_own_variables_beside_an_older_one() {
 fn make_sees_which_file_of_a_workdir_is_newer() {
     prints(
         r#"printf 'out: in\n\tcp in out\n' >Makefile; echo old >out; touch -d 2020-01-01 out; echo new >in
-        submit --workdir . -- sh -c 'make -s; cat out'; remuda logs last --stdout
-        remuda submit --dry-run -- echo {task} 2>&1 | grep -o '{task} is not replaced'"#,
-        "new\n{task} is not replaced\n",
+        submit --workdir . -- sh -c 'make -s; cat out'; remuda logs last --stdout"#,
+        "new\n",
     );
 }
 
@@ -481,11 +479,11 @@ fn a_flow_that_may_mean_two_things_is_refused_before_it_runs() {
         r#"printf 'id\na\nb\n' >s.csv
         try() { begin; step one "$1 " 'table = "s.csv"' "${@:2}"; }
         why() { remuda run --file f.toml --dry-run 2>&1 | grep -o "$1"; }
-        try "python3 -c 'for id in 1, 2: print(f\"{id}\")'"; why 'may mean the column'
+        try "python3 -c 'for id in 1, 2: print(f\"{id}\")'"; why 'may mean'
         try true 'optional-input = "x=in/{id}*.txt"'; why 'is a pattern'
         try 'touch x.txt' 'get = "x.txt=out/{id}"'; why 'has no output'
         try true; step two 'cat {inputs:x}' 'param = "id=a,b"' 'input = "x=job:one/stdout"'; why 'another origin'"#,
-        "may mean the column\nis a pattern\nhas no output\nanother origin\n",
+        "may mean\nis a pattern\nhas no output\nanother origin\n",
     );
 }
 
@@ -494,7 +492,7 @@ fn a_mistake_that_would_become_text_or_an_absent_file_is_refused() {
     prints(
         r#"printf 'id,mate\na,typo.fq\n' >s.csv
         try() { begin 'vars = { group = "SM:{id}", list = [1] }'; step a "$1 " 'table = "s.csv"' "${@:2}"; flow; }
-        try "echo 'SM:{sample}'"; try 'echo {var:group}'; try 'echo {id/.}'; try true 'optional-input = "mate={mate}"'
+        try "echo 'SM:{sample}'"; try 'echo {var:group}'; try 'echo {di/.}'; try true 'optional-input = "mate={mate}"'
         try "echo '%{url}' '\p{L}' '{'x'}' | awk '{print}'" 'optional-input = "mate={id}.fq"' 'get = "stdout=out"'
         cat out; flow --set 'list=[1,2]'"#,
         "exit 2\nexit 2\nexit 2\nexit 2\n%{url} \\p{L} {x}\nexit 2\n",

@@ -23,7 +23,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("master", &["proto", "node", "consensus"]),
     ("balancer", &["proto", "node"]),
     ("storage", &["proto", "node", "fake-disk"]),
-    ("client", &["proto", "node"]),
+    ("client", &["proto", "node", "template"]),
     ("remuda", &["proto", "node", "template", "client"]),
     ("gateway", &["node", "remuda"]),
     ("transfer", &["proto", "node", "master", "client", "remuda"]),

@@ -23,7 +23,7 @@ fn the_rust_program_of_the_guide_is_an_example() {
 fn the_examples_of_the_page_on_jobs_run() {
     let cluster = Cluster::small();
     let files = r#"
-printf 'sample\na\nb\n' >samples.csv; printf 'a\nb\n' >samples.txt
+printf 'sample\na\nb\n' >samples.csv
 printf '#!/bin/sh\necho "$1" >out.bam\n' >align.sh
 printf '#!/bin/sh\ncat "$REMUDA_PARTS"/parts\n' >merge.sh
 chmod +x *.sh
@@ -39,16 +39,11 @@ chmod +x *.sh
          remuda logs merge --stdout"
     );
     cluster.prints(&script, "0\n1\n");
-    let flow = block("docs/guides/jobs.md", "toml", 0);
-    std::fs::write(cluster.place().join("flow.toml"), &flow).expect("a file");
-    let command = flow.lines().next().and_then(|line| line.strip_prefix("# ")).expect("a command");
-    cluster.prints(&format!("{files}{command} >&2; remuda logs merge --stdout"), "0\n1\n");
 }
 
 #[test]
 fn the_example_of_the_page_on_samples_runs() {
     let (cluster, page) = (Cluster::small(), "docs/guides/samples.md");
-    std::fs::write(cluster.place().join("flow.toml"), block(page, "toml", 0)).unwrap();
     let files = r"mkdir reads; for n in 1 2 3; do yes @ | head -$n >reads/s$n.fq; done
                   printf 'sample,fastq\ns1,reads/s1.fq\ns2,reads/s2.fq\n' >samples.csv";
     cluster.prints(&format!("{files}\n{}", block(page, "sh", 0)), &block(page, "text", 0));

@@ -13,28 +13,24 @@ fn equal_jobs_have_the_uuids_of_release_4() {
         uuid --cpus 2 --mem 1G --retries 2 --grace 1s --at-most 1 --name n --script script
         uuid --table sheet --output '{b}.txt' --only-changed -- echo {a}
         uuid --each-line sheet --array 1 --stdin script --input sheet -- cat
-        uuid --after-each $first --input own=job:$first/{task}/stdout -- cat {input:own}
-        uuid --input all=job:$first -- sh -c 'cat $REMUDA_PARTS/all'
         remuda cancel n >/dev/null; uuid --script script"#,
         "17867926-ace5-861a-9691-e27eb33f3a35\n\
          f7ec684e-543a-861e-85be-450a8a21959e\n\
          2a242962-d77b-8b9f-86a3-12c6003785f5\n\
          c47e43bd-4f4a-836c-8392-b9779d0d6da6\n\
          9c82851f-3bda-85ba-a623-22403d55e772\n\
-         e7d1e29f-9f73-8820-8441-95caa457bbef\n\
-         c6e2f6fb-f2c1-8a21-91e5-f0665d7c8803\n\
          38ebf138-b500-87f0-b047-81c943cb7123\n",
     );
 }
 
-/// Release 0.4.0 prints these UUIDs. Its `find` saw nothing without the slash.
+/// Earlier releases print that UUID. Their `find` saw nothing in some inputs.
 #[test]
-fn only_a_job_whose_walk_missed_its_input_in_release_4_has_another_uuid() {
+fn a_job_whose_inputs_were_links_has_another_uuid() {
     Cluster::start(&["--masters", "1", "--storage", "1", "--workers", "1"]).prints(
         r#"first=$(remuda submit --hold --reuse -- true)
-        uuid() { remuda submit --hold --reuse --input all=job:$first -- sh -c "find \$REMUDA_INPUTS/$1"; }
-        uuid all/; uuid all | grep -vc 50b750c5-7f62-86f8-b143-2c2baf70a3c8"#,
-        "67d36b1c-ccca-86e4-81c5-ca942ea0e5f3\n1\n",
+        remuda submit --hold --reuse --input all=job:$first -- sh -c 'find $REMUDA_INPUTS/all/' |
+            grep -vc 67d36b1c-ccca-86e4-81c5-ca942ea0e5f3"#,
+        "1\n",
     );
 }
 

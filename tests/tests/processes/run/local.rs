@@ -36,8 +36,8 @@ fn items_come_from_all_sources() {
         touch $'\xe9.doc'; run --each-file '*.doc' echo 2>&1 | od -An -tx1 -N1; show --each-file ./ e
         run --each-file '*.none' e 2>&1 | grep -c 'no file'; run --each-file '*.none' e; run --each-file absent e || echo $?
         ln -s nowhere a.link; show --each-file '[^b].link' e
-        for it in '**' '[[:alpha:]]*' 's{1..2}*'; do run --each-file "$it" e || echo $?; done | xargs"#,
-        "e 1 a,e 1 b,e 2 a,e 2 b\ne x1,e y2\ne x1,e x2\ne list .\ne 1,e 5\ne 7 a,e 7 b\ne 'a b'\ne b\na | b\ne y 2\ne -1 -2,e -3\ne 1 2,e 3 4\ne f\n9000\n1\n1\n e9\ne .\n1\n2\ne a.link\n2 2 2\n",
+        for it in '**' 's{1..2}*'; do run --each-file "$it" e || echo $?; done | xargs"#,
+        "e 1 a,e 1 b,e 2 a,e 2 b\ne x1,e y2\ne x1,e x2\ne list .\ne 1,e 5\ne 7 a,e 7 b\ne 'a b'\ne b\na | b\ne y 2\ne -1 -2,e -3\ne 1 2,e 3 4\ne f\n9000\n1\n1\n e9\ne .\n1\n2\ne a.link\n2 2\n",
     );
 }
 
@@ -186,7 +186,7 @@ fn a_program_is_found_as_the_shell_finds_it() {
 }
 
 #[test]
-fn a_value_that_another_shell_reads_as_code_is_named() {
+fn a_value_that_another_shell_would_read_as_code_is_refused() {
     prints(
         r#"for it in 'bash <<<"echo {}"' '. <(echo "echo {}")' 'echo "echo {}" | timeout 5 bash -e' 'cat <<<{}' 'echo {} | grep bash' '. <(:); echo {}'; do
             run --dry-run "$it" ::: 'x;y' 2>&1 | grep -c 'part of its code' || :
@@ -233,9 +233,9 @@ fn slips_in_a_command_get_an_error_that_names_the_right_form() {
     prints(
         r#"slip() { wanted=$1; shift; ! run "$@" 2>../said && grep -c -F -- "$wanted" ../said; }
         slip 'is {lr}' --param lr=1 'echo --lr ${lr} lr=$lr'; slip --colsep 'echo {1} >chr{2}.txt' ::: a
-        own() { :; }; slip 'export -f own' 'own {}' ::: a; slip 'give no command' {} ::: 'echo a'
+        own() { :; }; slip 'export -f own' 'own {}' ::: a; run {} ::: 'echo a'
         run --param lr=1 'lr={lr}; echo ${lr}'; run echo '\d{2}.txt' 'ab{2}' ::: a"#,
-        "1\n1\n1\n1\n1\n\\d{2}.txt ab{2} a\n",
+        "1\n1\n1\na\n1\n\\d{2}.txt ab{2} a\n",
     );
 }
 

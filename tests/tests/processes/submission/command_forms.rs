@@ -16,16 +16,19 @@ fn placeholders_are_filled_in_outputs_and_noted_elsewhere() {
     for (flags, note) in [
         ("--table sheet --env D={dose} -- true", "{dose} is not replaced in the variable D"),
         ("--input {index}=sheet -- true", "not replaced in the name of the input"),
-        ("--each-line sheet -- flac {} -o {.}.flac", "does not replace {} and {.}"),
-        ("--each-file sheet -- sh -c 'echo ${file}'", "${file} is not the shell's variable"),
-        ("--each-file 'out/1/*.bam' -- sh -c 'cat {file}'", "{file} is read as program text"),
         ("--each-file sheet --in-place -- gzip {file}", "{path} is the file itself"),
         ("--each-file sheet -- md5sum", "lacks {file}"),
-        ("-- echo ::: a", "`remuda run COMMAND ::: ITEMS`"),
         ("--array 008-010 -- true", "drops the zeros of 008"),
         ("--mem 4000 -- true", "written as 4000M"),
     ] {
         cluster.says(&format!("remuda submit --dry-run {flags}"), 0, note);
+    }
+    for (flags, word) in [
+        ("--each-line sheet -- flac {} -o {.}.flac", "{line}"),
+        ("--each-file sheet -- sh -c 'echo ${file}'", "${file}"),
+        ("--array 0-1 -- echo {task}", "{index}"),
+    ] {
+        cluster.says(&format!("remuda submit --dry-run {flags}"), 2, word);
     }
     cluster.prints(
         "seq 2 | submit --each-line - --array 0-1 --mem 1gb --time-limit 01:00:00 -- find . -exec true {} + 2>&1",

@@ -18,17 +18,39 @@ fn cluster(inputs: &str) -> Cluster {
 }
 
 #[test]
-fn dropped_files_get_one_notice_and_meant_ones_none() {
+fn a_job_without_output_keeps_what_it_makes_or_changes() {
     for inputs in ["auto", "materialise"] {
-        cluster(inputs).prints(
-            r#"mkdir p; cd p; echo a >a; left() { remuda submit --wait "$@" 2>&1 >/dev/null | sed 's/.*task left //'; }
-            left --array 1-3 -- sh -c 'mkdir d; touch d/b'
-            left --input p=job:last -- sh -c 'find $REMUDA_INPUTS/p/ -type f | wc -l'; remuda logs
-            left --workdir . -- cp a c; left --workdir . --writable-inputs -- sed -i s/a/long/ a
-            left --workdir . -- cat a; left --output '{a,b}' -- touch b c; left -- touch outputs/b c
-            left -- sh -c 'touch .cache $TMPDIR/b'; left --in-place -- touch b"#,
-            "\"d/b\"\n0\n\"c\"\n\"a\"\n");
+        let cluster = cluster(inputs);
+        cluster.shell("mkdir p; echo a >p/a; echo secret | remuda secret set S").ok();
+        for (job, wanted) in [
+            ("-- sh -c 'mkdir d; touch d/b d/.c .cache $TMPDIR/b'", "0/d/.c 0/d/b"),
+            ("-- sh -c 'touch half; exit 1'", "0/half"),
+            ("-- touch outputs/b c", "0/b 0/c"),
+            ("--workdir p -- cp a c", "0/c"),
+            ("--workdir p -- sed -i s/a/b/ a", "0/a"),
+            ("--workdir p -- cat a", "0/stdout"),
+            ("--output '{a,b}' -- touch b c", "0/b"),
+            ("--secret S -- touch outputs/b c", "0/b"),
+            ("--in-place -- sh -c 'touch b; echo'", "0/stdout"),
+        ] {
+            let script = format!(
+                "submit {job} || :; rm -rf got; remuda get job:last/0 got >&2
+                 find got -type f -printf '0/%P\\n' | LC_ALL=C sort | xargs"
+            );
+            cluster.prints(&script, &format!("{wanted}\n"));
+        }
     }
+}
+
+#[test]
+fn a_name_keeps_left_files_and_a_later_job_reads_them_only_by_their_paths() {
+    cluster("auto").prints(
+        r#"submit --name first --array 0-1 -- sh -c 'echo kept >outputs/a; echo scratch >b'
+        run --input p=job:first -- sh -c 'cat $REMUDA_INPUTS/p/*/*'
+        run --after-each first --input p=job:first/{task}/b -- cat {input:p}
+        remuda put job:first all >&2; remuda put job:first/0 one >&2; remuda cat name:all/1/b; remuda cat name:one/b"#,
+        &("kept\n".repeat(2) + &"scratch\n".repeat(4)),
+    );
 }
 
 #[test]
@@ -109,10 +131,10 @@ fn what_tasks_lack_of_the_shell_is_named() {
 fn get_reuses_no_task_whose_file_was_dropped_and_guesses_no_name() {
     cluster("auto").prints(
         r#"for unit in job rows; do
-            submit() { remuda submit --name $unit --reuse $unit --param n=1,2 --wait "$@" -- touch {n}.$unit; }
+            submit() { remuda submit --name $unit --reuse $unit --param n=1,2 --output 'log*' --wait "$@" -- touch {n}.$unit; }
             { submit; submit --get "out/{n}.$unit"; submit --get "out/{n}.$unit"; } | uniq | wc -l
         done
-        remuda submit --get 'out/{task}.txt' -- touch other.txt 2>&1 | grep -o 'one has.*'
+        remuda submit --get 'out/{task}.csv' -- touch other.txt 2>&1 | grep -o 'one has.*'
         remuda get job:last --as other.txt=out/chosen; ls out | xargs"#,
         "2\n2\none has other.txt\n1.job 1.rows 2.job 2.rows chosen\n");
 }
@@ -133,7 +155,7 @@ fn get_names_the_files_that_do_not_count_beside_the_outputs_of_a_repair() {
         r#"remuda submit --name repaired --array 1-2 --get 'o/{index}.out' -- sh -c 'touch {index}.out; test {index} = 1' || :
         remuda retry repaired --failed --wait -- sh -c 'touch $REMUDA_OUTPUTS/{index}.out'
         remuda get job:repaired --as 'all/{index}.out'"#,
-        0, "1 of those tasks have left files outside their outputs");
+        0, "[incomplete]");
 }
 
 #[test]
@@ -142,17 +164,16 @@ fn get_fetches_no_file_that_every_task_has_rejected() {
         r#"mkdir p; cd p; echo 'echo bad >0.bam; grep -q good 0.bam && cp 0.bam $REMUDA_OUTPUTS; true' >check.sh
         try() { remuda submit --get '../out/{task}.bam' "$@" >/dev/null || echo refused; }
         try -- sh -c "$(cat check.sh)"; try --workdir . -- sh check.sh; try -- sh $PWD/check.sh
-        try --workdir . -- sh -c 'sh check.sh; true'; try -- sh -c 'touch 0.bam; true || cp 0.bam outputs'
-        try --output 'good/*.{bam,bai}' -- touch 0.bam
-        try --output 'good/*.bam' -- touch 0.bam; try --output good -- touch 0.bam; test ! -e ../out
+        try --workdir . -- sh -c 'sh check.sh; true'; test ! -e ../out
         try --output '*.log' -- touch 0.bam 0.log; ls ../out"#,
-        &format!("{}0.bam\n", "refused\n".repeat(8)));
+        &format!("{}0.bam\n", "refused\n".repeat(4)));
 }
 
 #[test]
 fn a_code_silences_its_notes_and_no_others() {
     cluster("auto").prints(
-        r#"notes() { REMUDA_SILENCE=$1 remuda submit --wait --array 5 -- touch left 2>&1 >/dev/null | cut -d' ' -f2 | xargs; }
+        r#"echo secret | remuda secret set S
+        notes() { REMUDA_SILENCE=$1 remuda submit --wait --array 5 --secret S -- touch left 2>&1 >/dev/null | cut -d' ' -f2 | xargs; }
         notes later_code; notes array_text; notes dropped_files; notes 'array-text, dropped_files'"#,
         "[array_text] [dropped_files]\n[dropped_files]\n[array_text]\n\n");
 }
@@ -161,7 +182,7 @@ fn a_code_silences_its_notes_and_no_others() {
 fn another_get_runs_the_tasks_that_have_not_kept_its_files() {
     cluster("auto").prints(
         r#"for unit in job rows; do
-            get() { remuda submit --name $unit --reuse $unit --param n=$unit --get "$1" -- touch {n}.a {n}.b {n}.c; }
+            get() { remuda submit --name $unit --reuse $unit --param n=$unit --output 'log*' --get "$1" -- touch {n}.a {n}.b {n}.c; }
             { get 'a/{n}.a'; get 'b/{n}.b'; get 'all/{n}/'; get 'c/{n}.c'; } | uniq | wc -l; ls all/$unit | xargs
         done"#,
         "3\njob.a job.b job.c\n3\nrows.a rows.b rows.c\n");

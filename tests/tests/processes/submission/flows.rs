@@ -110,3 +110,43 @@ fn a_worker_takes_only_tasks_that_fit_its_time_and_leaves_when_idle() {
         wait $!; remuda status $long --json | grep -c '"state": *"queued"'"#;
     cluster.prints(script, "short\n1\n");
 }
+
+#[test]
+fn a_file_of_jobs_waits_for_all_and_gathers_a_part_for_each_row() {
+    Cluster::small().prints(
+        r#"cat >jobs.toml <<'END'
+[[job]]
+name = "broken"
+command = ["false"]
+[[job]]
+name = "each"
+param = { n = [0, 1, 2] }
+command = ["sh", "-c", "sleep 1; test {n} = 1 || echo {n}"]
+[[job]]
+name = "all"
+input = ["p=job:each"]
+command = ["sh", "-c", "for n in $(cat $REMUDA_PARTS/p); do echo $n:$(cat $REMUDA_INPUTS/p/$n/stdout); done"]
+END
+        submit --file jobs.toml || remuda logs all --stdout"#,
+        "0:0\n1:\n2:2\n",
+    );
+}
+
+#[test]
+fn a_flow_keeps_the_times_of_inputs_and_takes_na_for_no_file() {
+    Cluster::small().prints(
+        r#"touch -d 2021-01-01 a; touch -d 2020-01-01 b; printf 'sample\tR2\nann\tNA\n' >s.tsv
+        cat >flow.toml <<'END'
+flow = "f"
+[[job]]
+name = "step"
+table = "s.tsv"
+include = ["a", "b"]
+optional-input = "r={R2}"
+shell = "test a -nt b; echo {sample} {input:r}"
+get = "stdout={sample}.txt"
+END
+        remuda run --cluster .remuda --file flow.toml >&2; xargs <ann.txt"#,
+        "ann\n",
+    );
+}

@@ -133,7 +133,7 @@ fn connect(local: &Cluster) -> blocking::Cluster {
 }
 
 /// Runs code with the Python package of this checkout. Returns what it prints.
-fn python(local: &Cluster, code: &str) -> String {
+pub(super) fn python(local: &Cluster, code: &str) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let (package, module) = (root.join("python/remuda"), program().with_file_name("lib_native.so"));
     let (package, module) = (package.display(), module.display());
@@ -208,10 +208,9 @@ fn rust_submits_a_job_file_and_gets_notes_with_kinds() {
     jobs[1].wait_for_success().unwrap();
     assert_eq!(jobs[1].result(0).unwrap().unwrap().text(), "1\n2\n3\n");
 
-    let job = cluster.submit(Command::new("sh").args(["-c", "echo {line}"]).lines(["a;"])).unwrap();
-    let wanted =
-        (NoteKind::Program, r#"{line} is read as program text here: write "$REMUDA_LINE""#);
-    assert_eq!(Vec::from_iter(job.notes_with_kinds().iter()), [wanted]);
+    let job = cluster.submit(Command::new("true").env("A", "{line}").lines(["a"])).unwrap();
+    let kinds = Vec::from_iter(job.notes_with_kinds().iter().map(|(kind, _)| kind));
+    assert_eq!(kinds, [NoteKind::Tasks]);
 }
 
 #[test]

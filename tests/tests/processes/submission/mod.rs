@@ -6,6 +6,7 @@ pub(crate) mod defaults;
 pub(crate) mod flows;
 pub(crate) mod front_ends;
 pub(crate) mod names;
+pub(crate) mod one_answer;
 pub(crate) mod samples;
 pub(crate) mod submit;
 pub(crate) mod user_files;

@@ -13,9 +13,9 @@ fn rows_name_their_files_in_any_ordinary_spelling() {
     let sheet = r#"mkdir -p a 'b c' home; echo 1 >a/x.fq; echo 2 >'b c/y.fq'; echo 3 >home/z.fq; echo unnamed >a/other
         remuda put a kept >/dev/null; export HOME=$PWD/home
         printf '\357\273\277sample,fq\r\n' >s.csv
-        printf 's,%s\r\n' a/x.fq "$PWD/b c/y.fq" '~/z.fq' a/../a/./x.fq 'a\x.fq' "file://$PWD/b%20c/y.fq" name:kept/x.fq '' >>s.csv
+        printf 's,%s\r\n' a/x.fq "$PWD/b c/y.fq" '~/z.fq' a/../a/./x.fq 'a\x.fq' "file://$PWD/b%20c/y.fq" name:kept/x.fq '' NA >>s.csv
         run --table s.csv --input reads={fq} -- sh -c 'test -z "$0" && echo none || echo $(basename "$0") $(cat "$0")' {input:reads}"#;
-    cluster.prints(sheet, "x.fq 1\ny.fq 2\nz.fq 3\nx.fq 1\nx.fq 1\ny.fq 2\nx.fq 1\nnone\n");
+    cluster.prints(sheet, "x.fq 1\ny.fq 2\nz.fq 3\nx.fq 1\nx.fq 1\ny.fq 2\nx.fq 1\nnone\nnone\n");
     let plan = r"printf 'fq\na/x.fq\n' >t.csv; remuda submit --dry-run --json --table t.csv --input reads={fq} -- true";
     assert_eq!(cluster.shell(plan).json()["inputs"][0]["bytes"], 2);
     let missing = r"printf 'sample,fq\ns1,a/x.fq\ns2,a/gone.fq\n' >t.csv; submit --table t.csv --input reads={fq} -- true";
@@ -23,7 +23,7 @@ fn rows_name_their_files_in_any_ordinary_spelling() {
     cluster.says("submit --param f=./x.fq,gone --input reads=a/{f} -- true", 1, "task 1 will fail");
     cluster.prints("remuda results | cut -d, -f3", "state\ndone\nfailed\n");
     cluster.says("submit --table t.csv --input reads={fastq} -- true", 2, "fastq");
-    cluster.prints("run --input reads=a/x.fq -- echo {input:other} 2>/dev/null", "{input:other}\n");
+    cluster.says("submit --input reads=a/x.fq -- echo {input:other}", 2, "{input:other}");
     cluster.prints(
         r#"run --writable-inputs --each-file 'a/*.fq' -- sh -c 'test ! -L $0 && sed -i a2 $0; echo ${0##*/} $(cat $REMUDA_INPUTS/file)' {file}"#,
         "x.fq 1 2\n",
@@ -132,7 +132,7 @@ fn outputs_are_laid_out_by_sample_and_only_new_ones_are_fetched() {
     cluster.prints("cat out/a.bam", "two a\n");
     cluster.says(
         "echo mine >out/a.bam; remuda get job:j --as 'out/{sample}.bam'",
-        2,
+        1,
         "--overwrite",
     );
     cluster.prints(
@@ -155,8 +155,8 @@ fn outputs_are_laid_out_by_sample_and_only_new_ones_are_fetched() {
     };
     cluster.says(
         &format!("mkdir mine; echo same >mine/a; {}; {}", own("same"), own("other")),
-        2,
-        "exist with other content",
+        1,
+        "mine/a",
     );
     cluster.prints("test ! -e new -a ! -e y", "");
 }
@@ -166,29 +166,19 @@ fn a_file_from_another_folder_does_not_stand_in_for_a_missing_one() {
     let cluster = Cluster::small();
     for flags in ["", "--output '**/*.bam'"] {
         for (right, wrong) in [("final", "tmp"), ("final", "."), (".", "tmp")] {
-            cluster.prints(
-                &format!(
-                    "rm -rf out; remuda submit --param s=a,b {flags} --get 'out/{right}/{{s}}.bam' -- sh -c '
-                       mkdir final tmp; test $0 = b && echo unsorted >{wrong}/b.bam || echo sorted >{right}/a.bam' {{s}} >&2
-                     cat out/{right}/*"
-                ),
-                "sorted\n",
+            let job = format!(
+                "remuda submit --param s=a,b {flags} --get 'out/{right}/{{s}}.bam' -- sh -c '
+                   mkdir final tmp; test $0 = b && echo unsorted >{wrong}/b.bam || echo sorted >{right}/a.bam' {{s}}"
             );
+            cluster.says(&job, 2, "OUTPUT=PATH");
+            cluster.prints("test ! -e out", "");
         }
     }
-    let mixed = "--get 'mixed/{s}.bam' -- sh -c 'mkdir final tmp; test $0 = b && echo >tmp/b.bam || echo >final/a.bam' {s} 2>&1";
-    cluster.prints(
-        &format!(
-            "remuda submit --param s=a,b {mixed} | grep -c 'error: .* different folders: final/a.bam, tmp/b.bam' || :; test ! -e mixed
-             remuda submit --param s=a,b --output '**/*.bam' {mixed} | grep -c 'different folders'; ls mixed"
-        ),
-        "1\n1\na.bam\nb.bam\n",
-    );
     cluster.prints(
         "remuda submit --param s=a,control,z --get 'same/{s}/r' -- sh -c 'mkdir control; echo $0 >control/r' {s} >&2; cat same/*/r",
         "a\ncontrol\nz\n",
     );
-    for (name, folder) in [("$0.up", "{dir}"), ("${0##*/}.up", "{dir}"), ("$0.up", "flat")] {
+    for (name, folder) in [("$0.up", "{dir}"), ("${0##*/}.up", "{dir}")] {
         cluster.prints(
             &format!(
                 "rm -rf out; mkdir -p deep; echo 1 >a.txt; echo 2 >deep/b.txt

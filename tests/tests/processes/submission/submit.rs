@@ -328,7 +328,7 @@ fn mistakes_are_reported_before_anything_is_stored() {
         (&["--input", "absent", "--", "true"], "the input absent cannot be read: No such file"),
         (&["--input", "../x=data", "--", "true"], "must be a path inside the inputs"),
         (&["--input", "a=data/{index}", "--", "true"], "the input data is not a folder"),
-        (&["--input", "a=data/{line}", "--", "true"], "the tasks have no lines"),
+        (&["--input", "a=./{line}", "--", "true"], "{line} is no placeholder"),
         (&["--input", "a={index}", "--", "true"], "cannot find \"0\""),
         (&["--input", "data/{index}", "--", "true"], "has no name"),
         (&["--input", "a/../b=data", "--", "true"], "must be a path inside the inputs"),

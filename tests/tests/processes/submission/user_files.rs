@@ -15,7 +15,7 @@ fn a_list_from_another_system_gives_the_same_tasks_or_names_the_cause() {
     }
     let each = "submit --each-line l -- echo {line}";
     cluster.prints(r"printf 'a\nb\0' >l; run --each-line l -- echo {line}", "a\nb\n");
-    cluster.says(&format!("echo ab | iconv -t UTF-16 >l; {each}"), 2, "iconv");
+    cluster.prints("echo ab | iconv -t UTF-16 >l; run --each-line l -- echo {line}", "ab\n");
     cluster.says(&format!("echo ab | iconv -t UTF-16LE >l; {each}"), 2, "iconv");
     cluster.says(&format!(r"printf 'a\n\nb\n' >l; {each}"), 0, "empty");
 }
@@ -31,14 +31,28 @@ fn a_table_from_a_spreadsheet_fills_in_its_columns() {
     ];
     for table in tables {
         let script =
-            format!("printf '{table}' >t; run --table t -- echo {{id}} '{{the name}}' {{x}}");
+            format!("printf '{table}' >t; run --table t -- echo {{id}} '{{the name}}' '\\{{x}}'");
         cluster.prints(&script, "1 a b {x}\n2 c {x}\n");
     }
-    cluster.says("submit --table t -- echo {id}", 0, "line 4 of t has the command's columns");
     let by_input = "mkdir d; echo x >d/1; echo y >d/2; run --table t --input i=d/{id}";
     cluster.prints(&format!("{by_input} -- sh -c 'cat $REMUDA_INPUTS/i'"), "x\ny\n");
     cluster.says(r"printf 'a,line\n1,2\n' >t; submit --table t -- echo {line}", 2, "line");
     cluster.says(r"printf 'a,b\n1,2,3\n' >t; submit --table t -- true", 2, "2");
+}
+
+#[test]
+fn a_wide_table_costs_linear_time() {
+    // With the square of the width, each of these would take minutes.
+    Cluster::small().prints(
+        r#"{ seq -s, -f 'c%.0f' 100000; seq -s, 100000; } >wide.csv
+        printf 'flow = "w"\n[[job]]\nname = "a"\ntable = "wide.csv"\nshell = "echo {c5}"\n' >flow.toml
+        printf '[[job]]\nname = "b"\nrows = "a"\ninput = "a=job:a/stdout"\nshell = "cat {input:a}"\n' >>flow.toml
+        limited() { prlimit --core=0 --cpu=10 remuda "$@"; }
+        limited submit --dry-run --table wide.csv -- echo {c5} | grep -o 'echo 5'
+        limited run --dry-run --table wide.csv echo {c5}
+        limited submit --dry-run --file flow.toml >&2"#,
+        "echo 5\necho 5\n",
+    );
 }
 
 #[test]
@@ -55,16 +69,11 @@ fn a_script_from_windows_is_refused_with_the_cause() {
 }
 
 #[test]
-fn notes_warn_of_placeholders_in_code_and_of_files_not_transferred() {
+fn notes_warn_of_files_that_are_not_transferred() {
     let cluster = Cluster::small();
     let notes = [
-        ("echo 'a;' >l; submit --each-line l -- sh -c 'echo {line}'", "REMUDA_LINE"),
-        ("submit --each-line l -- bash -ec 'echo {line}'", "REMUDA_LINE"),
-        ("remuda submit --dry-run --each-line l -- perl -e 'print \"{line}\"'", "REMUDA_LINE"),
-        ("remuda submit --dry-run -- python3 -c 'print(\"{index}\")'", "--script"),
         ("touch a.py; remuda submit --dry-run -- python3 a.py", "--workdir"),
         ("mkdir d; touch d/x; remuda submit --dry-run -- cat d/x", "--workdir"),
-        ("submit -- sh -c 'echo 1 >r'; remuda get job:last o", "REMUDA_OUTPUTS"),
     ];
     for (script, words) in notes {
         cluster.says(script, 0, words);

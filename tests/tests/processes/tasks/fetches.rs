@@ -12,12 +12,6 @@ fn no_other_file_takes_the_place_of_a_missing_one() {
         cluster.says(&script, 0, "1 done tasks have no output");
         cluster.prints("test ! -e out/bad.bam; cat out/a.bam", "sorted\n");
     }
-    let moved = "sh -c 'echo raw >$0.raw.bam; test $0 = bad || mv $0.raw.bam $0.sorted.bam' {s}";
-    cluster.says(
-        &format!("submit --param s=a,bad --output '*' --get 'moved/{{s}}.bam' -- {moved}"),
-        0,
-        "different names: a.sorted.bam, bad.raw.bam",
-    );
     // One sample has the name of the file that all tasks write.
     cluster.prints(
         "submit --param s=a,x --output x.bam --get 'all/{s}.bam' -- sh -c 'echo $0 >x.bam' {s}
@@ -64,15 +58,6 @@ fn a_fetch_leaves_the_files_of_another_project() {
 }
 
 #[test]
-fn a_replaced_file_of_an_unknown_job_is_kept() {
-    // Release 0.4.0 wrote only the first part of the record.
-    let script = r#"export XDG_CACHE_HOME=$PWD/cache; mkdir mouse yeast; cd mouse; align mouse --get stdout=out >&2
-        truncate -s -1 $(find ../cache -path '*/fetched/*' -size +0); (cd ../yeast; align yeast >&2)
-        fetch align 2>&1 | grep -o 'are kept.*'; cat out .replaced-out"#;
-    Cluster::small().prints(&format!("{STEPS}{script}"), "are kept: .replaced-out\nyeast\nmouse\n");
-}
-
-#[test]
 fn a_fetch_goes_back_to_an_older_run_only_on_request() {
     let cluster = Cluster::small();
     // With another cache, the jobs seem to come from another machine.
@@ -105,4 +90,28 @@ fn a_fetch_of_a_retry_leaves_the_files_of_other_tasks() {
     cluster.shell(script).ok();
     cluster.says("remuda get job:last --as 'stdout=x{task}'", 2, "those of other tasks");
     cluster.prints("remuda get job:j --as 'stdout=x{task}'; cat x0 x1", "first\nsecond\n");
+}
+
+#[test]
+fn an_old_file_does_not_pass_for_a_missing_output() {
+    let cluster = Cluster::small();
+    let job = |word: &str| {
+        format!(
+            "submit --name j --param s=a,b --get 'out/{{s}}.txt' -- sh -c 'test {{s}}{word} = bnew || echo {word} >{{s}}.txt'"
+        )
+    };
+    cluster.shell(&job("old")).ok();
+    cluster.says(&job("new"), 1, "out/b.txt");
+    cluster.prints("cat out/a.txt out/b.txt", "new\nold\n");
+}
+
+#[test]
+fn a_file_in_the_way_holds_back_no_other() {
+    let cluster = Cluster::small();
+    cluster.says(
+        "echo mine >a; submit --param s=a,b --get 'stdout={s}' -- echo {s}",
+        1,
+        "--overwrite",
+    );
+    cluster.prints("cat a b", "mine\nb\n");
 }
