@@ -1,2 +1,4 @@
 #!/bin/sh
-remuda submit --file "$(dirname "$0")/jobs.toml" --reuse=rows --wait
+# The paths of a flow start at its own folder.
+[ -e flow.toml ] || cp "$(dirname "$0")/flow.toml" .
+remuda run --file flow.toml

@@ -61,8 +61,9 @@ def test_align(shell, tmp_path):
         (tmp_path / f"{sample} 1.fq").write_text("".join(reads))
     (tmp_path / "samples.csv").write_text("sample,fastq\nb,b 1.fq\nc,c 1.fq\nd,d 1.fq\n")
     shell("$EXAMPLES/align/run.sh", "bwa", "samtools")
-    notes = shell("sed -i '1a a,a 1.fq' samples.csv; $EXAMPLES/align/run.sh").stderr
-    assert "align: 3 of 4 tasks reused; 1 new" in notes
+    plan = shell("sed -i '1a a,a 1.fq' samples.csv; remuda run --file flow.toml --dry-run").stdout
+    assert "align: 1 to run (sample=a), 3 reused" in plan
+    shell("$EXAMPLES/align/run.sh")
     local = shell(
         'bwa index ref.fa; for it in *.fq; do bwa mem ref.fa "$it" | samtools view; done | sort'
     ).stdout
