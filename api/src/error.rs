@@ -275,7 +275,8 @@ impl From<FindError> for Error {
                 invalid.with_hint(format!("one of{}", lines.collect::<String>()))
             }
             FindError::Unknown(given) => {
-                let mut addresses = given.split(',').filter(|_| given.contains("://"));
+                let list = if given.contains("://") { Some(&given) } else { None };
+                let mut addresses = list.into_iter().flat_map(|list| list.split(','));
                 invalid.with_hint(
                     match addresses.find_map(|it| node::config::check_address(it.trim()).err()) {
                         Some(expected) => format!("write {expected}"),

@@ -51,7 +51,7 @@ impl FrontEnd {
         let mut is_command = false;
         let mut spelled = String::new();
         for word in message.split_inclusive([' ', '(', '\n']) {
-            let rest = word.strip_prefix("--").filter(|_| !is_quoted && !is_command);
+            let rest = if !is_quoted && !is_command { word.strip_prefix("--") } else { None };
             let own = rest.and_then(|rest| {
                 let after =
                     rest.trim_start_matches(|it: char| it.is_ascii_lowercase() || it == '-');

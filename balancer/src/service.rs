@@ -161,10 +161,14 @@ impl Service {
                 "the primary {verb} auxiliary"
             );
         }
-        for (worker, text) in status.sick_workers.iter().filter(|_| status.is_primary) {
-            if self.shown.sick_workers.get(worker) != Some(text) {
-                tracing::warn!(worker, "{text}");
-                self.daemon.publisher.alert(AlertLevel::Act, &format!("worker {worker}: {text}"));
+        if status.is_primary {
+            for (worker, text) in &status.sick_workers {
+                if self.shown.sick_workers.get(worker) != Some(text) {
+                    tracing::warn!(worker, "{text}");
+                    self.daemon
+                        .publisher
+                        .alert(AlertLevel::Act, &format!("worker {worker}: {text}"));
+                }
             }
         }
         self.shown = PublishedStatus {

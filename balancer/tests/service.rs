@@ -133,7 +133,7 @@ fn it_dispatches_to_a_worker_and_stops() {
         });
         effects.into_iter().for_each(|effect| master.perform(effect));
         master.flush();
-        if let Some(address) = address.clone().filter(|_| !is_open) {
+        if !is_open && let Some(address) = address.clone() {
             is_open = true;
             worker.perform(NetworkEffect::Open { link: LINK, address });
         }

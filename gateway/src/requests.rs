@@ -76,7 +76,8 @@ async fn answer(shared: &Arc<Shared>, route: &Route, request: Request) -> Result
         login: login(request.headers()).unwrap_or_default().to_owned(),
         next: Cell::default(),
     };
-    let ticket = call.query.strip_prefix("ticket=").filter(|_| route.right == Right::Download);
+    let ticket =
+        if route.right == Right::Download { call.query.strip_prefix("ticket=") } else { None };
     let with_ticket = ticket.and_then(|it| shared.secrets.holder(it, &Grant::ticket(&call.path)));
     if let Some(holder) = with_ticket.filter(|it| shared.is_valid(it)) {
         call.holder = holder;

@@ -76,8 +76,8 @@ impl Secrets {
         table.retain(|_, (.., end)| now < *end);
         let same =
             table.iter().filter(|(_, it)| it.1.token.is_some() && it.1.token == holder.token);
-        if let Some((first, _)) =
-            same.clone().min_by_key(|(_, it)| it.2).filter(|_| same.count() >= TOKEN_LIMIT)
+        if same.clone().count() >= TOKEN_LIMIT
+            && let Some((first, _)) = same.min_by_key(|(_, it)| it.2)
         {
             let first = *first;
             table.remove(&first);

@@ -217,7 +217,8 @@ fn settings<C: DeserializeOwned>(
     }
     let loaded: Loaded<C> = load(file, &overrides)?;
     let settings = node(&loaded.settings);
-    let invited = settings.join.as_ref().map(|it| &it.masters).filter(|_| tier != Tier::Gateway);
+    let invited =
+        if tier != Tier::Gateway { settings.join.as_ref().map(|it| &it.masters) } else { None };
     if tier == Tier::Gateway && *loaded.origin("node.listen") == Origin::Default {
         overrides
             .push(setting("listen", format!("tcp://127.0.0.1:{}", ::gateway::config::USUAL_PORT)));

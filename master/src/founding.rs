@@ -114,9 +114,10 @@ fn must_found(
     let was_member = !std::mem::take(&mut identity.cluster).is_nil();
     others.remove(position);
     // A folder that has lost only its log must never say that it is empty.
-    let Some(credentials) = daemon::credentials(settings)?.filter(|_| !was_member) else {
+    let Some(credentials) = daemon::credentials(settings)? else { return Ok(false) };
+    if was_member {
         return Ok(false);
-    };
+    }
     let mut list = AccessList::default();
     list.replace(access.index(), &access.permits());
     let network = Network::bind_closed(identity, &settings.listen, (credentials, list), clock);

@@ -180,7 +180,10 @@ pub fn restore(
     }
     let mut master = None;
     if state.access.index() > LogIndex(0) {
-        let key = key.filter(|_| !is_copy).map_or_else(new_key, Ok)?;
+        let key = match key {
+            Some(key) if !is_copy => key,
+            _ => new_key()?,
+        };
         master = Some((key.public(), first.folder.node()));
         first.close(key)?;
     }

@@ -408,7 +408,9 @@ impl Blocks {
             self.obtain(&names, &lengths, &mut |name, content, is_new| {
                 left.remove(&name);
                 self.answer(name, &content);
-                new.extend(content.ok().filter(|_| is_new).map(|content| (name, content)));
+                if is_new {
+                    new.extend(content.ok().map(|content| (name, content)));
+                }
             });
         }));
         if brought.is_err() {

@@ -142,7 +142,7 @@ impl Cache {
         file.read_exact_at(&mut tail, tail_at)?;
         let tail: Tail = bytemuck::pod_read_unaligned(&tail);
         let entry_bytes = u64::from(tail.entry_count) * size_of::<Entry>() as u64;
-        let entries_at = tail_at.checked_sub(entry_bytes).filter(|_| tail.magic == MAGIC);
+        let entries_at = if tail.magic == MAGIC { tail_at.checked_sub(entry_bytes) } else { None };
         let Some(entries_at) = entries_at else { return Ok(None) };
         let mut entries = vec![0; usize::try_from(entry_bytes).map_err(io::Error::other)?];
         file.read_exact_at(&mut entries, entries_at)?;

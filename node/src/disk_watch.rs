@@ -43,10 +43,11 @@ impl DiskWatch {
             check_due: Instant(0),
             announcement_due: Instant(0),
             free_bytes: None,
-            id: rustix::fs::stat(folder)
-                .ok()
-                .filter(|_| !boot.is_nil())
-                .map(|it| format!("{boot}/{}", it.st_dev)),
+            id: if boot.is_nil() {
+                None
+            } else {
+                rustix::fs::stat(folder).ok().map(|it| format!("{boot}/{}", it.st_dev))
+            },
             warning: None,
         }
     }
@@ -66,7 +67,10 @@ impl DiskWatch {
             let _ = std::fs::write(self.folder.join(FILE), lines.collect::<String>());
         }
         (self.free_bytes, self.warning) = (Some(free), self.forecast.warning(total, free));
-        let warning = self.warning.clone().filter(|_| now >= self.announcement_due)?;
+        if now < self.announcement_due {
+            return None;
+        }
+        let warning = self.warning.clone()?;
         self.announcement_due = now + REPEAT_INTERVAL;
         Some(warning)
     }

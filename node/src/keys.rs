@@ -266,7 +266,7 @@ impl Credentials {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
-        let key = key.filter(|_| !masters.is_empty());
+        let key = if masters.is_empty() { None } else { key };
         Ok(key.map(|key| Credentials { key, masters, file: Some(path.to_owned()) }))
     }
 
@@ -339,7 +339,10 @@ impl Credentials {
             text.trim_start_matches("remudajoin").split_once('@').ok_or(FORM)?;
         let masters: Vec<String> = masters.split(',').map(str::to_owned).collect();
         let is_whole = |it: &String| key_of(it).is_some() && without_key(it).contains("://");
-        let key = secret.parse().ok().filter(|_| masters.iter().all(is_whole)).ok_or(FORM)?;
+        if !masters.iter().all(is_whole) {
+            return Err(FORM);
+        }
+        let key = secret.parse().map_err(|_| FORM)?;
         Ok(Credentials { key, masters, file: None })
     }
 }

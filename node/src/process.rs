@@ -127,5 +127,5 @@ fn start_of(pid: Pid) -> io::Result<Option<u64>> {
     let fields = String::from_utf8_lossy(text.rsplit(|byte| *byte == b')').next().unwrap_or(&[]));
     let mut fields = fields.split_ascii_whitespace();
     let is_alive = !matches!(fields.next(), Some("Z" | "X"));
-    Ok(fields.nth(18).and_then(|start| start.parse().ok()).filter(|_| is_alive))
+    Ok(if is_alive { fields.nth(18).and_then(|start| start.parse().ok()) } else { None })
 }

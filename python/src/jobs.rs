@@ -194,7 +194,9 @@ impl Jobs {
         self.0.run(py, move |client| {
             let mut all = Vec::new();
             let mut before = Some(LogIndex(0));
-            while let Some(index) = before.filter(|_| all.len() < limit) {
+            while all.len() < limit
+                && let Some(index) = before
+            {
                 let page = client.jobs(index, (limit - all.len()).min(1_000) as u32)?;
                 all.extend(page.items.into_iter().map(summary));
                 before = page.next;

@@ -67,7 +67,8 @@ impl<T> Watcher for Listener<T> {
 
 impl Link {
     fn cluster(&self) -> PyResult<&Cluster> {
-        let cluster = self.0.cluster.as_ref().filter(|_| self.0.process == std::process::id());
+        let cluster =
+            if self.0.process == std::process::id() { self.0.cluster.as_ref() } else { None };
         cluster.ok_or_else(|| {
             PyRuntimeError::new_err(
                 "this was begun before the process forked: begin it again in the child",

@@ -214,7 +214,10 @@ impl<'a> EventLoop<'a> {
             self.run_intake(&mut intake, has_pipe, workers.as_mut())?;
             intake.failure.take().map_or(Ok(()), Err)?;
             let returned = self.await_neighbours()?;
-            let Some(mut tasks) = intake.source.filter(|_| !returned.is_empty()) else {
+            if returned.is_empty() {
+                return Ok(());
+            }
+            let Some(mut tasks) = intake.source else {
                 return Ok(());
             };
             tasks.returned = returned.into();
@@ -366,7 +369,9 @@ impl<'a> EventLoop<'a> {
             None if self.is_cancelled => {}
             None => self.check_health()?,
         }
-        if let Some(workers) = workers.filter(|_| !self.is_cancelled) {
+        if !self.is_cancelled
+            && let Some(workers) = workers
+        {
             self.print_live(workers)?;
         }
         self.progress

@@ -85,7 +85,7 @@ pub(crate) fn is_nested() -> bool {
 /// Returns the cluster that the user has named.
 pub(crate) fn cluster_name(flag: Option<String>) -> Option<String> {
     // Each task has that variable. A run inside one would wait for the slot that it takes.
-    let name = flag.or(std::env::var(find::VARIABLE).ok().filter(|_| !is_nested()));
+    let name = flag.or(if is_nested() { None } else { std::env::var(find::VARIABLE).ok() });
     let name = name.filter(|name| !name.is_empty())?;
     let is_private = match ClusterLookup::of_process(Some(name.clone())).find() {
         Ok(found) => found.folder.is_some_and(|it| it.starts_with(private_folder::of_machine())),

@@ -182,8 +182,11 @@ impl Tally {
             None => format!("{} of {} tasks failed", self.failures.count, self.task_count),
         };
         // A search for a success expects failures.
-        let failed =
-            self.failures.under(&heading).filter(|_| halt.is_none_or(|halt| halt.counts_failures));
+        let failed = if halt.is_none_or(|halt| halt.counts_failures) {
+            self.failures.under(&heading)
+        } else {
+            None
+        };
         let hint = self.gaps.hint().or(hint);
         let failed = failed.map(|text| hint.into_iter().fold(Failure::failed(text), Failure::hint));
         [unwritten, cancelled].into_iter().flatten().map(Failure::failed).chain(failed).collect()

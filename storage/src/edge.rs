@@ -212,8 +212,9 @@ impl Performer {
                 Done::ListedOnDisk { ticket, listing: self.reader.list_on_disk(cursor, limit) }
             }
             Work::Count { ticket, blocks } => {
-                let readable =
-                    |block| self.reader.held(block).filter(|_| self.reader.contains(block));
+                let readable = |block| {
+                    if self.reader.contains(block) { self.reader.held(block) } else { None }
+                };
                 let held = blocks.into_iter().map(|it| Some(readable(it)?.replica_count)).collect();
                 Done::Counted { ticket, held }
             }

@@ -88,7 +88,7 @@ fn capture_rest(pattern: &str, path: &str, values: &mut Values) -> bool {
     let (Some(wanted), Some(letter)) = (pattern.chars().next(), path.chars().next()) else {
         return pattern.is_empty() && path.is_empty();
     };
-    let class_end = pattern.find(']').filter(|_| wanted == '[');
+    let class_end = if wanted == '[' { pattern.find(']') } else { None };
     let (first, rest) = pattern.split_at(class_end.map_or(wanted.len_utf8(), |end| end + 1));
     let fits = match class_end {
         Some(_) => crate::pattern::Pattern::new(first).matches(letter.to_string().as_bytes()),

@@ -214,7 +214,8 @@ fn ends_with_shell(command: &str) -> bool {
     let starts_other = |first: &str| ["env", "nice", "sudo", "timeout"].contains(&first);
     let program = match words.next() {
         Some(first) if starts_other(first) => words.next_back(),
-        first => first.filter(|_| words.next().is_none()),
+        first if words.next().is_none() => first,
+        _ => None,
     };
     program.is_some_and(is_shell)
 }
@@ -331,7 +332,8 @@ impl Words {
 
     fn place(&self, quoting: Quoting) -> Place {
         let open = self.open.as_deref().unwrap_or_default();
-        match reader_of(open, &self.whole).filter(|_| !self.is_redirected) {
+        let reader = if self.is_redirected { None } else { reader_of(open, &self.whole) };
+        match reader {
             Some(Reader::Shell) => Place::in_script(open).inside(quoting),
             Some(Reader::Other(name)) => Place::in_code_of(name, &self.whole, open).inside(quoting),
             None => Place::of(quoting),

@@ -206,7 +206,7 @@ pub(crate) struct Targets<'a> {
 impl Swarm {
     /// Draws the options of a run.
     pub(crate) fn draw(rng: &mut Rng) -> Swarm {
-        let mut kinds: Vec<Kind> = KINDS.into_iter().filter(|_| chance(rng, 600)).collect();
+        let mut kinds: Vec<Kind> = KINDS.into_iter().filter(|_kind| chance(rng, 600)).collect();
         if kinds.is_empty() {
             kinds.push(KINDS[rng.usize(0..KINDS.len())]);
         }
@@ -245,7 +245,7 @@ impl Swarm {
         let mut swarm = Swarm::draw(rng);
         swarm.kinds.retain(|kind| !matches!(kind, Kind::FullDisk | Kind::EmptyDisk));
         let own = [Kind::FullDisk, Kind::EmptyDisk, Kind::EmptyMaster].into_iter();
-        swarm.kinds.extend(own.chain(OF_PIPELINES).filter(|_| chance(rng, 300)));
+        swarm.kinds.extend(own.chain(OF_PIPELINES).filter(|_kind| chance(rng, 300)));
         if swarm.kinds.is_empty() {
             swarm.kinds.push(Kind::Kill);
         }
@@ -368,7 +368,7 @@ impl Swarm {
                     Kind::Clone => Fault::Clone { process, lasts: lasts.times(2) },
                     Kind::RollBack => Fault::RollBack { process, after: lasts },
                     _ => {
-                        let against = all.into_iter().filter(|_| chance(rng, 700)).collect();
+                        let against = all.into_iter().filter(|_one| chance(rng, 700)).collect();
                         Fault::Firewall { process, against, lasts }
                     }
                 }

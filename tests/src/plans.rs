@@ -118,7 +118,8 @@ impl JobPlan {
     }
 
     pub(crate) fn tasks_to_cancel(&self) -> impl Iterator<Item = u64> {
-        (1..self.task_count.min(3_000)).step_by(3).filter(|_| self.cancels_tasks)
+        let end = if self.cancels_tasks { self.task_count.min(3_000) } else { 0 };
+        (1..end).step_by(3)
     }
 
     pub(crate) fn task_cancellation(&self) -> Exchange {
@@ -145,7 +146,9 @@ impl JobPlan {
         };
         let mut options = Options::default();
         options.after.extend(self.awaits.map(|job| After { job, is_any_end: !self.needs_success }));
-        options.after_each.extend(self.awaits.filter(|_| self.follows));
+        if self.follows {
+            options.after_each.extend(self.awaits);
+        }
         options.at_most.extend(self.at_most.map(|count| (String::new(), count)));
         options.releases.extend(self.releases);
         options.retry_delay = self.retry_delay;
@@ -170,14 +173,18 @@ impl JobPlan {
             |tasks: Range<u64>| if tasks.start == 1 { 1 - shift..tasks.end - shift } else { tasks };
         JobPlan {
             retry_of: self.retry_of.clone().map(|(job, tasks)| (job, shifted(tasks))),
-            awaits: self.awaits.filter(|_| planted != Some(InjectedBug::LostDependency)),
+            awaits: if planted != Some(InjectedBug::LostDependency) { self.awaits } else { None },
             follows: self.follows
                 && !matches!(planted, Some(InjectedBug::LostDependency | InjectedBug::KeptGrants)),
             releases: match planted {
                 Some(InjectedBug::EarlyRelease) if self.is_temporary => Some(self.job),
                 _ => self.releases,
             },
-            retry_delay: self.retry_delay.filter(|_| planted != Some(InjectedBug::LostDelay)),
+            retry_delay: if planted != Some(InjectedBug::LostDelay) {
+                self.retry_delay
+            } else {
+                None
+            },
             cpus: self.cpus
                 + u32::from(planted == Some(InjectedBug::GreedyPreemption) && self.priority > 0),
             needs_success: self.needs_success && planted != Some(InjectedBug::PassedFailure),

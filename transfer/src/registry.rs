@@ -112,7 +112,7 @@ impl Registry {
         let url = self.repository.join(path).map_err(Error::from)?;
         let response = follow(method, &url, &self.accepted.borrow(), headers)?;
         let asker = response.0.url().origin();
-        let login = self.login.clone().filter(|_| asker == url.origin());
+        let login = if asker == url.origin() { self.login.clone() } else { None };
         let challenge = response.header("www-authenticate").and_then(|it| it.split_once(' '));
         let authorization = match (
             response.status(),

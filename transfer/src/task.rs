@@ -202,7 +202,7 @@ impl Task {
         }
         if !to.is_prefix() && found.prefix.is_some() {
             fail!("{} is a folder: add a slash to write into it", to.key);
-        } else if let Some(object) = found.objects.first().filter(|_| !overwrites) {
+        } else if !overwrites && let Some(object) = found.objects.first() {
             fail!("{} exists already: choose another place, or add --overwrite", object.key);
         }
         in_parallel(uploads, |_, it| bucket.begin(it))

@@ -50,8 +50,10 @@ pub(crate) fn follow(
         let response =
             http::send(request.body(Default::default()).map_err(|it| Error::caused_by(&it))?)?;
         let given = response.0.headers();
-        let Some(next) = given.get("location").filter(|_| response.0.status().is_redirection())
-        else {
+        if !response.0.status().is_redirection() {
+            return Ok(response);
+        }
+        let Some(next) = given.get("location") else {
             return Ok(response);
         };
         let next = url.join(&String::from_utf8_lossy(next.as_bytes())).map_err(Error::from)?;

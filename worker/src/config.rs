@@ -93,7 +93,7 @@ impl WorkerConfig {
             end.map(|end| Duration::from_secs(end.as_secs()).0.saturating_sub(time_of_day().0));
         // Here `18:00:00` could also be a time of day.
         left.map(Duration)
-            .or_else(|| duration(&self.until).ok().filter(|_| !self.until.contains(':')))
+            .or_else(|| if self.until.contains(':') { None } else { duration(&self.until).ok() })
     }
 }
 

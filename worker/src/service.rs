@@ -98,8 +98,8 @@ pub enum FolderLifetime {
 pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), WorkerError> {
     let Config { node: settings, worker } = config;
     let allocation = Allocation::find();
-    let left =
-        worker.time_left().into_iter().chain(allocation.left.filter(|_| !worker.is_attached)).min();
+    let of_allocation = if worker.is_attached { None } else { allocation.left };
+    let left = worker.time_left().into_iter().chain(of_allocation).min();
     if allocation.tenure == Tenure::Allocation && left.is_none() {
         tracing::warn!("the end of this allocation is unknown: if it has one, pass --until");
     }
@@ -362,9 +362,9 @@ impl Service {
             is_due |= !is_stopping && self.is_due_to_leave();
             if (is_due || stop.is_requested()) && !is_stopping {
                 is_stopping = true;
-                self.leaves_at
-                    .filter(|_| is_due)
-                    .inspect(|at| self.context.tell_of_long_tasks(Duration(at.0)));
+                if is_due && let Some(at) = self.leaves_at {
+                    self.context.tell_of_long_tasks(Duration(at.0));
+                }
                 if stop.signal().is_some() {
                     self.logic.handle(self.daemon.clock.now(), Event::Signalled, &mut effects);
                 }

@@ -56,7 +56,7 @@ pub fn set(
     reason: Option<&str>,
 ) -> Result<()> {
     for NodeSummary { node, .. } in workers {
-        let known = roster.profile(*node).drain.as_deref().filter(|_| reason == Some(""));
+        let known = if reason == Some("") { roster.profile(*node).drain.as_deref() } else { None };
         client.set_drain(*node, known.or(reason))?;
     }
     Ok(client.notify_of_drain(workers)?)

@@ -84,7 +84,9 @@ pub fn remove(client: &Client, text: &str) -> Result<(NodeSummary, usize)> {
     }
     client.ask(&MemberRemove { member: gone.id, ..MemberRemove::default() }, &[])?;
     // The leader revokes the key of a master that was in the roster.
-    if let Some(key) = key_of(&meant.address).filter(|_| gone.node.is_nil()) {
+    if gone.node.is_nil()
+        && let Some(key) = key_of(&meant.address)
+    {
         keys::revoke(client, key)?;
     }
     Ok((meant.clone(), voters.len()))

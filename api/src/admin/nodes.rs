@@ -97,7 +97,9 @@ pub fn gone<'a>(
     for text in texts {
         // A machine that was set up again has its old nodes' name.
         let meant = select(roster, text, None)?;
-        if let Some(node) = meant.first().filter(|_| !meant.iter().any(is_gone)) {
+        if let Some(node) = meant.first()
+            && !meant.iter().any(is_gone)
+        {
             let text =
                 format!("{} still responds and cannot be forgotten", described(roster, node));
             return Err(Error::failed(text).with_hint("stop it first"));

@@ -56,7 +56,11 @@ impl Cluster {
     pub fn of(mut client: Client, addresses: Vec<String>) -> Cluster {
         // The home of a task is its working folder, whose files may be outputs.
         let is_task = std::env::var_os("REMUDA_TASK").is_some();
-        client.remember_files(crate::local::home::cache_folder("files").filter(|_| !is_task));
+        client.remember_files(if is_task {
+            None
+        } else {
+            crate::local::home::cache_folder("files")
+        });
         let client = SlowDrop::new(client);
         let endings = Endings::default();
         Cluster(Arc::new(Connection { client, addresses, endings }))

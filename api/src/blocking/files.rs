@@ -124,9 +124,9 @@ impl Cluster {
         note: &mut dyn FnMut(Code, &str),
     ) -> Result<()> {
         let folder = to.filter(|it| it.is_dir());
-        let target = match to.filter(|_| folder.is_none()) {
-            Some(path) => path.to_owned(),
-            None => folder.unwrap_or(Path::new("")).join(source.file_name()),
+        let target = match to {
+            Some(path) if folder.is_none() => path.to_owned(),
+            _ => folder.unwrap_or(Path::new("")).join(source.file_name()),
         };
         let parent = target.parent().filter(|it| !it.as_os_str().is_empty());
         for path in client::remove_leftovers(parent.unwrap_or(Path::new("."))) {
@@ -138,7 +138,9 @@ impl Cluster {
         }
         let notes = self.download_with_kinds(source, &target, progress)?;
         notes.coded().for_each(|(code, text)| note(code, text));
-        if let Some(folder) = folder.filter(|_| target.is_dir()) {
+        if target.is_dir()
+            && let Some(folder) = folder
+        {
             let folder = folder.display();
             let target = target.display();
             note(Code::TransferProgress, &format!("{folder} exists, so the files are in {target}"));

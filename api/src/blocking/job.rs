@@ -148,8 +148,10 @@ impl Job {
         let is_from_here =
             |job: &JobId| submissions::of(*job).iter().any(|submission| submission.folder == here);
         let all = submissions::of(self.id);
-        let other =
-            all.last().filter(|_| all.iter().all(|submission| submission.folder != here))?;
+        if all.iter().any(|submission| submission.folder == here) {
+            return None;
+        }
+        let other = all.last()?;
         let namesakes = self.client().jobs_named(name, "", SEARCHED_JOBS).ok()?;
         let own = namesakes.iter().map(|job| job.job).find(is_from_here)?;
         Some(format!(

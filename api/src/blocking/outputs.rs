@@ -117,7 +117,7 @@ impl Job {
                     job.done_count, job.task_count
                 )
             });
-            let empty = no_files(to, 1).filter(|_| job.done_count + job.failed_count > 0);
+            let empty = if job.done_count + job.failed_count > 0 { no_files(to, 1) } else { None };
             return Ok(remarks(
                 [unfinished(&job), cut.note(), undone, self.part_note()?].into_iter().flatten(),
                 empty,

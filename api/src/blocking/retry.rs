@@ -119,7 +119,7 @@ impl Job {
         let own = draft.own_checkpoint_version()?;
         let kept = unrepaired.options.checkpoint_version;
         if !retry.keeps_checkpoints {
-            return Ok(kept.filter(|_| own == earlier));
+            return Ok(if own == earlier { kept } else { None });
         }
         let workdir = |draft: &RetryDraft| {
             draft.description.inputs.iter().find(|input| input.name == WORKDIR_INPUT).cloned()

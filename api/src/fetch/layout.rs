@@ -153,9 +153,9 @@ impl Layout {
         let text = text.as_ref();
         let bytes = text.as_bytes();
         let is_path = [&b"/"[..], b"./", b"../"].iter().any(|it| bytes.starts_with(it));
-        let (output, path) = match bytes.iter().position(|it| *it == b'=').filter(|_| !is_path) {
-            Some(at) => (Some(node::text::tidy_path(&bytes[..at])), &bytes[at + 1..]),
-            None => (None, bytes),
+        let (output, path) = match bytes.iter().position(|it| *it == b'=') {
+            Some(at) if !is_path => (Some(node::text::tidy_path(&bytes[..at])), &bytes[at + 1..]),
+            _ => (None, bytes),
         };
         if path.is_empty() || output.as_ref().is_some_and(Vec::is_empty) || is_url(path) {
             return Err(Error::invalid(format!("{text:?} is no local path for outputs"))

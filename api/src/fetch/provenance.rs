@@ -107,7 +107,7 @@ impl Provenance {
         {
             // Reuse finds an old job again once a fresh run is forgotten. Its results are still older.
             let all = submissions::of(JobId(self.job));
-            let first = all.first().filter(|_| client::is_fresh_run(JobId(other.job)));
+            let first = if client::is_fresh_run(JobId(other.job)) { all.first() } else { None };
             return Ok(first.unwrap_or(own).unix_us < theirs.unix_us);
         }
         let own = client.status(JobSelector::Id(JobId(self.job)))?;

@@ -49,7 +49,7 @@ impl Numbers {
 
     /// Returns the array and its count, if the value has a single part.
     pub(crate) fn as_array(&self) -> Option<(Array, u64)> {
-        self.parts.first().copied().filter(|_| self.parts.len() == 1)
+        if self.parts.len() == 1 { self.parts.first().copied() } else { None }
     }
 
     pub(crate) fn lowest(&self) -> u64 {

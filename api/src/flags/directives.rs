@@ -118,7 +118,9 @@ fn parse(line: &[u8], reader: FrontEnd) -> Result<Submit, String> {
         && (flags.dry_run || flags.listing.cluster_args.cluster.is_some())
     {
         Err("only the command line takes --dry-run and --cluster".into())
-    } else if let Some(flag) = local_flag(&flags).filter(|_| reader == FrontEnd::Http) {
+    } else if reader == FrontEnd::Http
+        && let Some(flag) = local_flag(&flags)
+    {
         Err(format!("--{flag} needs your machine, which the server does not see"))
     } else {
         Ok(flags)

@@ -392,11 +392,12 @@ impl Graph {
                 step.table.check(name)?;
             }
         }
-        let pattern = Some(reference.pattern.clone()).filter(|_| kind != Some(InputKind::Gate));
+        let pattern =
+            if kind != Some(InputKind::Gate) { Some(reference.pattern.clone()) } else { None };
         let may_lack =
             pattern.as_ref().is_some_and(|pattern| !pattern.is_empty() && other.may_lack(pattern));
         Ok(StepSource {
-            filter: self.filter_for(step, position).filter(|_| kind.is_none()),
+            filter: if kind.is_none() { self.filter_for(step, position) } else { None },
             step: position,
             join: Join::new(&other.table, conditions),
             pattern,
@@ -631,10 +632,10 @@ fn read_get(step: &Step, text: &str) -> Result<Get> {
         [output] => Some(output.as_str()),
         _ => None,
     };
-    let (pattern, path) = match text.split_once('=').filter(|_| !is_path) {
-        Some(both) => both,
-        None if file_name.is_empty() => ("", text),
-        None => {
+    let (pattern, path) = match text.split_once('=') {
+        Some(both) if !is_path => both,
+        _ if file_name.is_empty() => ("", text),
+        _ => {
             let output = only(&|output| output == text || output == file_name)
                 .or_else(|| only(&|output| output.ends_with(ending)))
                 .or_else(|| only(&|output| may_overlap(output, file_name)).map(|_| file_name))

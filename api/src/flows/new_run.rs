@@ -263,8 +263,10 @@ fn has_changed(
     let is_same =
         |old: &&RunStep| old.name == step.spec.name && old.is_temporary == step.spec.is_temporary;
     let last = history.runs.first().and_then(|run| run.steps.iter().find(is_same));
-    let Some(last) = last.filter(|_| tasks.iter().all(|task| task.decision != StepDecision::Run))
-    else {
+    if tasks.iter().any(|task| task.decision == StepDecision::Run) {
+        return Ok(true);
+    }
+    let Some(last) = last else {
         return Ok(true);
     };
     Ok(last.read_tasks(client)?.iter().map(|task| &task.address).ne(addresses))

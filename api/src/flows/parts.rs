@@ -249,7 +249,11 @@ impl<'a> Parts<'a> {
                 row: member / (step.base.rows.len() / parent.table.rows.len()),
             }),
             false => {
-                self.gate_of(parent, parent.members(member)[0]).filter(|_| parent.groups.is_none())
+                if parent.groups.is_none() {
+                    self.gate_of(parent, parent.members(member)[0])
+                } else {
+                    None
+                }
             }
         }
     }

@@ -81,11 +81,11 @@ pub(super) fn of_files(folder: &Path, patterns: &[String]) -> Result<Table> {
         }
         for file in matching_files(&loose)? {
             let from_folder = tidy(&folder.to_string_lossy());
-            let inside = file
-                .strip_prefix(from_folder)
-                .ok()
-                .filter(|_| !pattern.starts_with('/'))
-                .unwrap_or(&file);
+            let inside = if pattern.starts_with('/') {
+                &file
+            } else {
+                file.strip_prefix(from_folder).unwrap_or(&file)
+            };
             let path = tidy(inside.to_str().ok_or_else(|| {
                 Error::invalid(format!("the name of {inside:?} is not UTF-8, which a flow needs"))
                     .with_hint("rename it")

@@ -75,5 +75,5 @@ pub(super) fn placeholder_of_run(step: &Step) -> Option<&'static str> {
     });
     let text = step.spec.words.join(" ");
     let found = ["{}", "{.}", "{/}", "{//}", "{/.}"].into_iter().find(|form| text.contains(form));
-    found.filter(|_| has_items && !uses_item && !has_own_braces)
+    if has_items && !uses_item && !has_own_braces { found } else { None }
 }

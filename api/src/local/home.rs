@@ -20,6 +20,9 @@ pub(crate) fn lock_in_cache(path: &std::path::Path) -> Option<std::fs::File> {
 /// Replaces a first `~` by the user's home, unless there is a folder of that name.
 pub(crate) fn with_home(path: &[u8]) -> PathBuf {
     let path = Path::new(OsStr::from_bytes(path));
-    let inside = path.strip_prefix("~").ok().filter(|_| !Path::new("~").exists());
+    let inside = match path.strip_prefix("~") {
+        Ok(inside) if !Path::new("~").exists() => Some(inside),
+        _ => None,
+    };
     inside.zip(std::env::home_dir()).map_or(path.to_owned(), |(inside, home)| home.join(inside))
 }

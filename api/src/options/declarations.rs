@@ -56,7 +56,7 @@ impl Declaration {
     /// Returns the flag without its dashes, which is also the key in a job file. A flag that is
     /// repeated for each item has the singular.
     pub(crate) fn flag(&self) -> String {
-        let singular = self.key.strip_suffix('s').filter(|_| self.kind.is_repeatable());
+        let singular = if self.kind.is_repeatable() { self.key.strip_suffix('s') } else { None };
         singular.unwrap_or(self.key).replace('_', "-")
     }
 

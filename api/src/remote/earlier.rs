@@ -34,7 +34,10 @@ impl Transfers<'_> {
                 wanted.entry(it).or_default().push(at);
             }
         }
-        let Some(owner) = self.owner.as_deref().filter(|_| !wanted.is_empty()) else {
+        if wanted.is_empty() {
+            return Ok(files);
+        }
+        let Some(owner) = self.owner.as_deref() else {
             return Ok(files);
         };
         let name = Step::single(remote, "import").name();

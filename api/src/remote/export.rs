@@ -236,11 +236,11 @@ impl Export<'_> {
         let work: Vec<Work> = tasks.iter().copied().map(work_of).collect();
         let step = Step {
             // Only a listing shows that the objects of an earlier command are still there.
-            key: self
-                .jobs
-                .last()
-                .filter(|_| self.can_verify)
-                .map(|begun| begun.id().as_bytes().to_vec()),
+            key: if self.can_verify {
+                self.jobs.last().map(|begun| begun.id().as_bytes().to_vec())
+            } else {
+                None
+            },
             task_count: work.len(),
             total_bytes: self.files.values().map(|it| it.1).sum(),
             ..Step::single(self.remote, "export")

@@ -329,7 +329,9 @@ impl<'a> Transfers<'a> {
 
     /// Waits for a step. Returns the outputs of each task.
     pub(crate) fn finish(&mut self, started: &mut Started<'_>) -> Result<Vec<Outputs>> {
-        if let Some(job) = started.jobs.last().filter(|_| !started.missing().is_empty()).cloned() {
+        if !started.missing().is_empty()
+            && let Some(job) = started.jobs.last().cloned()
+        {
             self.wait(&job, &started.step)?;
             let reason = self.collect(JobId(job.id().as_u128()), started)?;
             match (job.wait_for_success(), reason) {

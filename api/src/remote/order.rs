@@ -200,7 +200,7 @@ pub fn batches<T>(mut rest: &[T], bytes: impl Fn(&T) -> u64) -> Vec<&[T]> {
 
 /// Cuts a large object. Each piece has more than one block, so its manifest has its digests.
 pub fn cut(object: &Object, may_cut: bool) -> impl Iterator<Item = Piece> {
-    let length = object.length.filter(|_| may_cut && object.tag.is_some()).unwrap_or(0);
+    let length = if may_cut && object.tag.is_some() { object.length.unwrap_or(0) } else { 0 };
     let count = length.saturating_sub(BLOCK_BYTES as u64).div_ceil(PIECE_BYTES).max(1);
     let edge = move |at| if at == count { length } else { at * PIECE_BYTES };
     (0..count).map(move |at| Piece {

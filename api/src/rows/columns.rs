@@ -45,7 +45,7 @@ impl<'a> Columns<'a> {
         } else if let Ok(number @ ..0) = name.parse::<i32>() {
             return Ok(Vec::from_iter(self.item_count.checked_add_signed(number)));
         }
-        let loose = || self.loose.get(&loosely(name)).filter(|_| !BUILT_IN.contains(&name));
+        let loose = || if BUILT_IN.contains(&name) { None } else { self.loose.get(&loosely(name)) };
         let positions = self.exact.get(name).or_else(loose).cloned().unwrap_or_default();
         if positions.len() > 1 {
             return Err(Error::invalid(format!("two columns of the table are named {name}"))

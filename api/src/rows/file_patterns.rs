@@ -95,8 +95,10 @@ fn plain_matches(pattern: &str) -> Result<Vec<PathBuf>> {
     }
     let wants_folders = pattern.ends_with('/');
     paths.retain(|path| path.symlink_metadata().is_ok() && path.is_dir() == wants_folders);
-    let folders = paths.iter().flat_map(|path| path.ancestors().skip(1));
-    if let Some(link) = folders.filter(|_| pattern.contains("**")).find(|above| is_circle(above)) {
+    let mut folders = paths.iter().flat_map(|path| path.ancestors().skip(1));
+    if pattern.contains("**")
+        && let Some(link) = folders.find(|above| is_circle(above))
+    {
         return Err(wrong(pattern, &format!("follows the link {link:?} in a circle"))
             .with_hint("remove it, or name the folders without **"));
     }

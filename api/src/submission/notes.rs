@@ -171,9 +171,10 @@ fn about_path(
     command: &Command,
     job: &JobPlan,
 ) -> Option<String> {
-    let path = Path::new(
-        text.split_once('=').filter(|_| text.starts_with('-')).map_or(text, |(_, value)| value),
-    );
+    let path = Path::new(match text.split_once('=') {
+        Some((_, value)) if text.starts_with('-') => value,
+        _ => text,
+    });
     if let Some(workdir) = workdir {
         let is_outside = path.starts_with("..") && workdir.join(path).is_file();
         return is_outside.then(|| {

@@ -185,8 +185,10 @@ fn needs_format_6(
         options.quotes_values = quotes_values;
         let mut values =
             PlaceholderValues::new(&options, 1, known.offer.has_lines.then(|| probe_row(width)));
-        for input in known.inputs.iter().filter(|_| options.fills_inputs) {
-            values.add(format!("input:{input}"), probe_row(1));
+        if options.fills_inputs {
+            for input in &known.inputs {
+                values.add(format!("input:{input}"), probe_row(1));
+            }
         }
         let paths =
             Vec::from_iter(paths.iter().map(|path| values.fill(path.as_bytes(), usize::MAX)));

@@ -447,7 +447,7 @@ impl ResolvedCommand {
         for (name, value) in [(THREADS_VARIABLE, threads), (UMASK_VARIABLE, umask)] {
             let is_free = !matches!(self.command.program, Program::Noop(_))
                 && self.command.variables.iter().all(|(given, _)| given != name);
-            if let Some(value) = value.filter(|_| is_free) {
+            if is_free && let Some(value) = value {
                 job.environment.push((name.to_owned(), value));
             }
         }

@@ -87,7 +87,9 @@ fn check_script(script: &[u8], name: &str) -> Result<Vec<String>> {
         }
         None => {}
     }
-    if let Some(cause) = text::look_alike(&first).filter(|_| first.starts_with("#!")) {
+    if let Some(cause) = text::look_alike(&first)
+        && first.starts_with("#!")
+    {
         return Err(Invalid::new(
             format!("line 1 of {name} names no interpreter: {cause}"),
             "type the line again",

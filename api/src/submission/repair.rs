@@ -189,9 +189,11 @@ fn resolve_placeholders(draft: &mut RetryDraft) -> Result<Vec<String>> {
     }
     // A job of a release before 0.4.0 knows only the columns that it uses.
     let mut header = labels.header.clone();
-    for (position, name) in options.columns.iter().flatten().filter(|_| labels.header.is_empty()) {
-        header.resize(header.len().max(*position as usize + 1), String::new());
-        header[*position as usize].clone_from(name);
+    if labels.header.is_empty() {
+        for (position, name) in options.columns.iter().flatten() {
+            header.resize(header.len().max(*position as usize + 1), String::new());
+            header[*position as usize].clone_from(name);
+        }
     }
     let offer = Offer {
         header: options.columns.as_ref().and(Some(&header[..])),

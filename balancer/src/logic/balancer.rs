@@ -489,7 +489,10 @@ impl Balancer {
     fn report_gone_workers(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         let mut gone = self.workers.take_gone(now);
         gone.retain(|worker| !self.may_have_tasks_in_place(worker.worker_uuid.into()));
-        let Some(role) = self.role.as_ref().filter(|_| !gone.is_empty()) else { return };
+        if gone.is_empty() {
+            return;
+        }
+        let Some(role) = self.role.as_ref() else { return };
         let group = role.group;
         let epoch = role.epoch.0;
         let unresponsive = WorkersSilent { group, epoch, ..WorkersSilent::default() };
@@ -497,7 +500,8 @@ impl Balancer {
     }
 
     fn renewal(&mut self, now: Instant) -> Vec<u8> {
-        if let Some(role) = self.role.as_ref().filter(|_| self.may_dispatch(now))
+        if let Some(role) = self.role.as_ref()
+            && self.may_dispatch(now)
             && let Some(counted) = role.last_count
         {
             // A group that has taken over workers must know how many.

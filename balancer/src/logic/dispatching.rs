@@ -93,7 +93,8 @@ impl Balancer {
             let Some(count) = fitting.peek().map(|it| wanted(it.1).max(BATCH)) else { return };
             let batch: Vec<_> = fitting.take(count).collect();
             // The workers next to the inputs may be anywhere in the queue.
-            let near = open.iter().filter(|_| after.is_none()).flat_map(|it| it.0.near.sites());
+            let near_jobs = if after.is_none() { &open[..] } else { &[] };
+            let near = near_jobs.iter().flat_map(|it| it.0.near.sites());
             let near = near.collect::<BTreeSet<_>>().into_iter().flat_map(|site| match site {
                 Site::Machine(machine) => self.queue.on(machine).collect(),
                 Site::Worker(worker) => vec![worker],
@@ -245,15 +246,17 @@ impl Balancer {
                 priority: job.priority,
                 needs: job.needs_of(size),
                 pending_count,
-                near: near(job).filter(|_| size == MemorySize::First),
+                near: if size == MemorySize::First { near(job) } else { None },
                 fetches_ahead: job.fetches_ahead,
                 busy_count: job.batches_of(job.busy_count()),
                 served: job.served(),
                 // Do not prefetch limited or large tasks: one that waits at a worker would keep another
                 // from running.
-                mean_us: job
-                    .mean_us()
-                    .filter(|_| job.at_most.is_empty() && size == MemorySize::First),
+                mean_us: if job.at_most.is_empty() && size == MemorySize::First {
+                    job.mean_us()
+                } else {
+                    None
+                },
                 refused_by,
             })
             .collect()

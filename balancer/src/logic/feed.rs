@@ -170,7 +170,7 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     let time_limit = job.and_then(|job| job.time_limit);
     let has_entries = job.is_some_and(|job| job.inputs.iter().any(|it| !it.entry.is_empty()));
     let fetches_ahead = has_entries || options.results.iter().any(|it| it.is_per_task());
-    let source = job.filter(|_| !has_entries).and_then(|job| source_of(job, &options));
+    let source = if has_entries { None } else { job.and_then(|job| source_of(job, &options)) };
     let (needs, has_inputs) = match full {
         Ok(FullDescription { description, .. }) => {
             let time = options.needed_time(description.time_limit);
@@ -220,5 +220,5 @@ fn source_of(job: &JobDescription, options: &Options) -> Option<JobId> {
         _ => options.results.iter().find(|it| it.path.starts_with("{task}")).map(|it| it.job),
     };
     // A retry has other numbers.
-    source.filter(|_| job.retry.is_none())
+    if job.retry.is_none() { source } else { None }
 }

@@ -253,7 +253,7 @@ impl GroupRole {
             return Renewed::Began(None);
         }
         self.begin_grace(index);
-        if let Some(grace) = self.grace.as_mut().filter(|_| is_new) {
+        if is_new && let Some(grace) = self.grace.as_mut() {
             grace.barrier = Some(epoch);
         }
         Renewed::Began(Some(index))
@@ -318,7 +318,8 @@ impl GroupRole {
     /// Returns the epoch once per takeover, as soon as the workers' lists count.
     pub(super) fn take_announcement(&mut self) -> Option<Epoch> {
         let grace = self.grace.as_mut().filter(|grace| grace.known_at.is_some())?;
-        grace.barrier.filter(|_| !std::mem::replace(&mut grace.is_announced, true))
+        let barrier = grace.barrier?;
+        if std::mem::replace(&mut grace.is_announced, true) { None } else { Some(barrier) }
     }
 
     /// Returns the log index up to which granted jobs are held back.

@@ -195,7 +195,7 @@ impl Balancer {
             self.older.listed(now, worker, runs, &self.tasks);
             self.miss(worker, heartbeat.deal_echo, &listed);
             let is_ours = self.workers.is_ours(worker) && heartbeat.slot_count > 0;
-            if let Some(role) = self.role.as_mut().filter(|_| is_ours) {
+            if is_ours && let Some(role) = self.role.as_mut() {
                 role.listed(now, worker, Epoch(heartbeat.epoch));
             }
         }
@@ -214,7 +214,7 @@ impl Balancer {
     /// Returns the present time limits of the jobs that a worker runs. They are repeated with each
     /// heartbeat, so no change is missed, whichever balancer has dispatched a task.
     fn time_limits(&self, worker: NodeId) -> impl Iterator<Item = TaskRun> {
-        let known = self.workers.get(worker).filter(|_| self.workers.reads(worker, 5));
+        let known = if self.workers.reads(worker, 5) { self.workers.get(worker) } else { None };
         let jobs = BTreeSet::from_iter(known.into_iter().flat_map(|known| &known.running));
         jobs.into_iter().filter_map(|id| {
             Some(TaskRun {
@@ -351,7 +351,9 @@ impl Balancer {
             if end == RunEnd::Done {
                 self.tasks.makers.note(id, range_of(run), worker);
             }
-            if let Some(stragglers) = job.stragglers.as_mut().filter(|_| end == RunEnd::Done) {
+            if end == RunEnd::Done
+                && let Some(stragglers) = job.stragglers.as_mut()
+            {
                 stragglers.measure(free.busy_us as f64 / total as f64, freed);
             }
             is_measure |= end == RunEnd::Done || job.trials.failed_count() >= MEASURED_FAILURES;
@@ -362,7 +364,8 @@ impl Balancer {
             }
         }
         // All runs in one record belong to the same job.
-        if let Some(run) = runs.first().filter(|_| is_measure)
+        if is_measure
+            && let Some(run) = runs.first()
             && self.tasks.measure(run.job_uuid.into(), free.busy_us as f64 / total as f64)
         {
             self.replan = Replan::Everyone;

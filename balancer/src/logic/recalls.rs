@@ -45,7 +45,10 @@ impl Balancer {
             });
             // Without such runs, other tasks keep this worker busy. It is then skipped for a while.
             self.workers.recall(now, busy.worker);
-            let Some(worker) = self.workers.get(busy.worker).filter(|_| !runs.is_empty()) else {
+            if runs.is_empty() {
+                continue;
+            }
+            let Some(worker) = self.workers.get(busy.worker) else {
                 continue;
             };
             idle_count =

@@ -83,7 +83,7 @@ impl Stopping {
             }
         }
         let has_any = !known.jobs.is_empty() || !known.foreign_jobs.is_empty();
-        if let Some(found) = workers.get(worker).filter(|_| has_any) {
+        if has_any && let Some(found) = workers.get(worker) {
             known.incarnation = found.incarnation;
             known.heard_at = found.last_contact;
             self.by_worker.insert(worker, known);

@@ -36,7 +36,7 @@ impl Streak {
     }
 
     pub(super) fn is_set_aside(&self, now: Instant) -> bool {
-        let further = self.blamed().count().checked_sub(JOBS).filter(|_| self.is_sick());
+        let further = if self.is_sick() { self.blamed().count().checked_sub(JOBS) } else { None };
         further.is_some_and(|it| now < self.last + FIRST_PAUSE.times(1 << it).min(MEMORY))
     }
 }

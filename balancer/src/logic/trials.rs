@@ -200,7 +200,7 @@ impl Trials {
     /// its tasks, and the others none of theirs, not even the later ones.
     pub(super) fn blamed_count(&self, worker: NodeId, failures: u64) -> u64 {
         let others = self.of_others(Some(worker));
-        let trial = self.workers.get(&worker).filter(|_| is_unlikely(others, failures));
+        let trial = if is_unlikely(others, failures) { self.workers.get(&worker) } else { None };
         trial.map_or(0, |it| {
             let is_alone =
                 it.counts.done == 0 && others.failed == 0 && self.done_end > it.failed_end;

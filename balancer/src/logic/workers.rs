@@ -296,7 +296,7 @@ impl Workers {
             Some(known) if known.peer == peer => HeartbeatOrigin::Known,
             _ => HeartbeatOrigin::NewConnection,
         };
-        let before = known.filter(|_| heard == HeartbeatOrigin::Known);
+        let before = if heard == HeartbeatOrigin::Known { known } else { None };
         let worker = Worker {
             incarnation,
             group: heartbeat.group,
@@ -326,9 +326,10 @@ impl Workers {
                 Resources::new(heartbeat.lent_cpu_milli, heartbeat.lent_memory_bytes),
             ),
             proves_live_sets: heartbeat.proves_live_sets == 1,
-            accepted_at: before
-                .filter(|_| heartbeat.refusing != 0)
-                .map_or(now, |it| it.accepted_at),
+            accepted_at: match before {
+                Some(before) if heartbeat.refusing != 0 => before.accepted_at,
+                _ => now,
+            },
             standing: match heartbeat.refusing {
                 0 => WorkerState::Takes,
                 1 => WorkerState::Full,
@@ -382,7 +383,7 @@ impl Workers {
     /// Keeps a worker's status, unless it is not one short line.
     pub(super) fn set_status(&mut self, node: NodeId, status: &[u8]) {
         let is_fit = status.len() <= STATUS_BYTES && !status.contains(&b'\n');
-        if let Some(worker) = self.workers.get_mut(&node).filter(|_| is_fit) {
+        if is_fit && let Some(worker) = self.workers.get_mut(&node) {
             worker.status = status.to_vec();
         }
     }

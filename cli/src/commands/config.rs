@@ -56,10 +56,10 @@ fn check<C: DeserializeOwned>(
     let is_closed = node.join.is_some()
         || is_first && !node::exposure::is_loopback(&node.listen)
         || node::daemon::credentials(node).is_ok_and(|it| it.is_some());
-    let exposed =
-        [&node.listen, &node.telemetry].into_iter().filter(|_| !is_closed).filter_map(|address| {
-            node::exposure::check(node.exposure(), address).err().map(|it| it.to_string())
-        });
+    let checked = if is_closed { Vec::new() } else { vec![&node.listen, &node.telemetry] };
+    let exposed = checked.into_iter().filter_map(|address| {
+        node::exposure::check(node.exposure(), address).err().map(|it| it.to_string())
+    });
     Ok(exposed.chain(launch::founding::loopback_warning(node)).collect())
 }
 
@@ -113,7 +113,7 @@ fn keys_of(text: &str) -> Vec<String> {
         let line = line.trim();
         let table = line.strip_prefix('[').and_then(|it| it.split(']').next());
         is_inside |= table.is_some();
-        let key = || line.split_once('=').map(|(key, _)| key).filter(|_| !is_inside);
+        let key = || if is_inside { None } else { line.split_once('=').map(|(key, _)| key) };
         let name = table.or_else(key)?.trim();
         name.split('.').next().map(|it| it.trim().to_owned())
     });

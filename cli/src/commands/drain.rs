@@ -28,7 +28,9 @@ pub(super) fn drain(flags: &DrainNodes) -> Result<(), Failure> {
     for worker in &workers {
         output::print(&format!("{} is drained\n", described(&roster, worker)))?;
     }
-    if let Some(text) = doubt.as_ref().filter(|_| flags.wait) {
+    if flags.wait
+        && let Some(text) = doubt.as_ref()
+    {
         return Err(Failure::failed(text));
     }
     output::notes(Code::NodeTrouble, doubt);

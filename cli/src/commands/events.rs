@@ -164,7 +164,10 @@ impl Cursor<'_> {
 
     fn save(&mut self) -> Result<(), Failure> {
         let is_new = self.saved.replace(self.id) != Some(self.id);
-        let Some(CursorFile { path, .. }) = self.file.as_ref().filter(|_| is_new) else {
+        if !is_new {
+            return Ok(());
+        }
+        let Some(CursorFile { path, .. }) = self.file.as_ref() else {
             return Ok(());
         };
         node::keys::write_private(path, format!("{}\n", self.id).as_bytes())

@@ -22,7 +22,7 @@ pub(super) fn run(flags: &Forget) -> Result<(), Failure> {
         return LastRun::find(path, &flags.listing.cluster_args)?.forget(flags.older);
     }
     let has_rule = flags.older_than.is_some() || flags.keep.is_some();
-    let single = flags.job.as_ref().filter(|_| !has_rule);
+    let single = if has_rule { None } else { flags.job.as_ref() };
     if single.is_some() && flags.dry_run {
         return Err(Failure::usage("--dry-run needs --all, --older-than or --keep"));
     }

@@ -267,10 +267,10 @@ fn show_job(client: &Client, whole: &Lineage, printer: &mut Printer<'_>) -> Resu
     let job = whole.summary();
     let cancelled = whole.cancelled_count();
     let mut stopped = BTreeMap::new();
-    for (at, part) in
-        whole.parts().iter().enumerate().filter(|_| cancelled > 0 && job.state.is_final())
-    {
-        stopped.extend(newest_attempts(client, whole, at, 0..part.summary.task_count)?);
+    if cancelled > 0 && job.state.is_final() {
+        for (at, part) in whole.parts().iter().enumerate() {
+            stopped.extend(newest_attempts(client, whole, at, 0..part.summary.task_count)?);
+        }
     }
     let mut stopped = stopped.iter().map(|(task, it)| (TaskIndex(*task), it)).peekable();
     for log in client.logs_in(whole) {

@@ -124,13 +124,16 @@ fn ask_recent_statuses(
     let workers: Vec<WireUuid> = of(Role::Worker).map(|it| it.node.to_wire()).collect();
     let mut balancers: Vec<NodeSummary> = of(Role::Balancer).cloned().collect();
     let mut known = BTreeMap::new();
-    for some in workers.chunks(HeardQuery::STATUSES).filter(|_| workers.len() > ASKED_WORKERS) {
-        let query = HeardQuery { wants_statuses: 1, ..HeardQuery::default() };
-        let replies = ask_each(direct, &balancers, &encode(&query, &[bytes_of(some)]), read_heard);
-        // An unresponsive balancer costs its timeout only once.
-        let mut answers = replies.iter();
-        balancers.retain(|_| answers.next().is_some_and(Option::is_some));
-        known.extend(replies.into_iter().flatten().flatten().filter(|it| !it.1.is_empty()));
+    if workers.len() > ASKED_WORKERS {
+        for some in workers.chunks(HeardQuery::STATUSES) {
+            let query = HeardQuery { wants_statuses: 1, ..HeardQuery::default() };
+            let replies =
+                ask_each(direct, &balancers, &encode(&query, &[bytes_of(some)]), read_heard);
+            // An unresponsive balancer costs its timeout only once.
+            let mut answers = replies.iter();
+            balancers.retain(|_| answers.next().is_some_and(Option::is_some));
+            known.extend(replies.into_iter().flatten().flatten().filter(|it| !it.1.is_empty()));
+        }
     }
     let others: Vec<_> = nodes.iter().filter(|it| !known.contains_key(&it.node)).cloned().collect();
     let statuses = others.iter().zip(ask_statuses(direct, &others));

@@ -475,7 +475,7 @@ impl Client {
         let after = after.to_vec();
         match self.request(Request::Keys { prefix, after, limit })? {
             Answer::Keys { keys, is_more } => {
-                let next = keys.last().filter(|_| is_more).map(|last| last.key.clone());
+                let next = if is_more { keys.last().map(|last| last.key.clone()) } else { None };
                 Ok(Page { items: keys, next })
             }
             _ => Err(ClientError::OtherAnswer),

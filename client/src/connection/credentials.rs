@@ -39,7 +39,9 @@ pub fn resolve(mut addresses: Vec<String>) -> io::Result<(Vec<String>, Option<Cr
     let found = if let Some(path) = named.as_ref().and_then(|it| it.strip_prefix(KEY_ENTRY)) {
         let found = Credentials::read(Path::new(path))?;
         Some(found.ok_or_else(|| io::Error::other(format!("{path} is missing or has no key")))?)
-    } else if let Some(key) = variable(TASK_KEY).filter(|_| is_of_this_task(&addresses)) {
+    } else if let Some(key) = variable(TASK_KEY)
+        && is_of_this_task(&addresses)
+    {
         let key = key.parse().map_err(|error| io::Error::other(format!("${TASK_KEY}: {error}")))?;
         Some(Credentials { key, masters: addresses.clone(), file: None })
     } else {

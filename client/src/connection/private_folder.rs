@@ -24,7 +24,7 @@ pub const CLUSTER: &str = "cluster";
 pub fn of_runs() -> PathBuf {
     let path = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     // The task of a cluster may have no home, and what it leaves there would stay.
-    let of_task = path("TMPDIR").filter(|_| std::env::var_os("REMUDA_TASK").is_some());
+    let of_task = if std::env::var_os("REMUDA_TASK").is_some() { path("TMPDIR") } else { None };
     path(VARIABLE).unwrap_or_else(|| {
         let state = of_task.map(|folder| folder.join("remuda")).or_else(node::user_folders::state);
         state.unwrap_or_else(|| "/.local/state/remuda".into()).join("run")

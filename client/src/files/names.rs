@@ -107,7 +107,7 @@ impl Client {
         let after = if after.is_empty() { Vec::new() } else { key(after) };
         let page = self.keys(&key(prefix), &after, limit)?;
         let items: Vec<Named> = page.items.iter().map(named).collect::<Result<_, _>>()?;
-        let next = items.last().filter(|_| page.next.is_some()).map(|it| it.name.clone());
+        let next = if page.next.is_some() { items.last().map(|it| it.name.clone()) } else { None };
         Ok(Page { items, next })
     }
 

@@ -131,7 +131,7 @@ impl Client {
         let columns = full.options().columns;
         let job = self.whole_description(full.description)?;
         // The lines of calls are their arguments.
-        let lines = job.lines.filter(|_| !matches!(job.runtime, Runtime::Calls(_)));
+        let lines = if matches!(job.runtime, Runtime::Calls(_)) { None } else { job.lines };
         let mut list = lines.map(|it| self.task_list(it)).transpose()?;
         if let (Some(list), Some(used)) = (&mut list, columns) {
             let mut header = self.labels(whole.id())?.header;

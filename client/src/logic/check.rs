@@ -141,8 +141,16 @@ impl Checkup {
         };
         // While data is away, a loss that is given up has another ID.
         let current: BTreeSet<LossId> = self.harmed.iter().map(|it| it.loss).collect();
-        let ended = keepers.given_up.difference(&current).filter(|_| report.away_count == 0);
-        let ended: Vec<_> = ended.take(LOSSES_PER_REQUEST).map(|it| WireUuid::new(it.0)).collect();
+        let mut ended = Vec::new();
+        if report.away_count == 0 {
+            ended.extend(
+                keepers
+                    .given_up
+                    .difference(&current)
+                    .take(LOSSES_PER_REQUEST)
+                    .map(|it| WireUuid::new(it.0)),
+            );
+        }
         proto::record::encode(&report, &[examples(self.missing()).as_bytes(), bytes_of(&ended)])
     }
 }
@@ -158,9 +166,9 @@ pub fn check<S: BlockStore>(
 ) -> Result<Checkup, S::Error> {
     let mut walk = Walk::new(store);
     let roots = walk.keepers(&keepers.keepers)?;
-    let open_round = keepers.open_round.filter(|_| is_for_live_set);
-    let replaced =
-        keepers.keepers.iter().filter(|_| open_round.is_some()).flat_map(|it| &it.replaced);
+    let open_round = if is_for_live_set { keepers.open_round } else { None };
+    let of_round = if open_round.is_some() { &keepers.keepers[..] } else { &[] };
+    let replaced = of_round.iter().flat_map(|it| &it.replaced);
     let for_backups =
         walk.keeper(&Keeper { files: replaced.copied().collect(), ..Keeper::default() })?;
     walk.count_batch()?;
@@ -196,7 +204,7 @@ pub fn check<S: BlockStore>(
     let for_backups = walk.sum(vec![for_backups]);
     let is_incomplete = checkup.missing().any(|it| it.hides_more)
         || for_backups.hides_more && may_return(&for_backups);
-    checkup.proven_round = open_round.filter(|_| !is_incomplete);
+    checkup.proven_round = if is_incomplete { None } else { open_round };
     Ok(checkup)
 }
 

@@ -122,9 +122,10 @@ impl Claim {
     /// Handles the end of the open request. `reply` is `None` if the request failed.
     pub fn ended(&mut self, now: Instant, reply: Option<&[u8]>) {
         self.status = self.status(now);
-        let Some(sent) = self.sent.take().filter(|_| self.status != LockStatus::Lost) else {
+        let Some(sent) = self.sent.take() else { return };
+        if self.status == LockStatus::Lost {
             return;
-        };
+        }
         let pause = Duration(now.since(self.began).0 / 10);
         self.due = now + pause.clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
         let Some(reply) = reply else { return };

@@ -79,7 +79,7 @@ impl RingView {
     /// awaited.
     #[must_use]
     pub fn usable(&self) -> Option<&RingAnswer> {
-        self.known.as_ref().filter(|_| !self.is_refused)
+        if self.is_refused { None } else { self.known.as_ref() }
     }
 
     /// Returns the cached ring, even if it is too old for placing blocks.

@@ -395,7 +395,13 @@ impl Lineage {
             segment_count: all().map(|part| part.segment_count).sum(),
             finished: match state {
                 JobState::Done => self.last_result(),
-                _ => all().map(end_or_now).max().filter(|_| state.is_final()),
+                _ => {
+                    if state.is_final() {
+                        all().map(end_or_now).max()
+                    } else {
+                        None
+                    }
+                }
             },
             exit_code: exit_codes.filter(|code| *code != 0).min().unwrap_or(0),
             priority: newest.priority,

@@ -405,7 +405,7 @@ pub(crate) fn wanted<'a>(
 
 /// Parses the index of a segment in memory.
 pub(crate) fn index_of(bytes: &[u8]) -> Result<Vec<SegmentSection>, ClientError> {
-    let tail = bytes.last_chunk::<TAIL_BYTES>().filter(|_| bytes.starts_with(&MAGIC));
+    let tail = if bytes.starts_with(&MAGIC) { bytes.last_chunk::<TAIL_BYTES>() } else { None };
     let index = read_tail(tail.ok_or(SegmentError::NotASegment)?, bytes.len() as u64)?;
     let within = bytes.get(index.start as usize..index.end as usize);
     Ok(read_index(within.ok_or(SegmentError::Index)?, index.start)?.to_vec())

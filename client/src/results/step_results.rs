@@ -109,8 +109,10 @@ impl StepResult {
             let path = node::text::tidy_path(&[b".", &found.path[..], &output.name].join(&b'/'));
             Some((output.name.clone(), *self.report.times.get(&path)?))
         };
-        let outputs = found.outputs.iter().filter(|_| !self.report.times.is_empty());
-        outputs.filter_map(with_time).collect()
+        if self.report.times.is_empty() {
+            return Default::default();
+        }
+        found.outputs.iter().filter_map(with_time).collect()
     }
 
     /// An empty stream is not stored.

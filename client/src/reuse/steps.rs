@@ -133,8 +133,11 @@ impl EarlierTasks {
     ) -> Vec<StepTask> {
         let keys = self.take_keys(tasks);
         let decide = |(task, key): (&NewTask, Fingerprint)| {
-            let earlier =
-                self.by_key.get(&key).filter(|_| !task.is_fresh && !self.lost.contains(&key));
+            let earlier = if !task.is_fresh && !self.lost.contains(&key) {
+                self.by_key.get(&key)
+            } else {
+                None
+            };
             let decision =
                 earlier.map_or(StepDecision::Run, |earlier| earlier.decide(terms, limits));
             let token = match earlier {

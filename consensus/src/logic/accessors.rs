@@ -111,7 +111,10 @@ impl<S: StateMachine> Member<S> {
     /// the leader.
     #[must_use]
     pub fn progress(&self) -> BTreeMap<MemberId, LogIndex> {
-        let progress = self.node.raft.prs().iter().filter(|_| self.is_leader());
+        if !self.is_leader() {
+            return BTreeMap::new();
+        }
+        let progress = self.node.raft.prs().iter();
         progress.map(|(&id, one)| (MemberId(id), LogIndex(one.matched))).collect()
     }
 

@@ -26,7 +26,10 @@ impl<S: StateMachine> Member<S> {
         // The newest check with a verdict covers those before it.
         let judged = entries.iter().rev().find_map(|entry| {
             let is_normal = entry.get_entry_type() == EntryType::EntryNormal;
-            verdict_of(&fenced(&entry.data, entry.term).filter(|_| is_normal)?)
+            if !is_normal {
+                return None;
+            }
+            verdict_of(&fenced(&entry.data, entry.term)?)
         });
         self.digests.skip_before(judged.map_or(0, |verdict| verdict.index));
         for entry in entries {

@@ -92,7 +92,10 @@ impl Digests {
     /// Returns the verdict when more than half of the voters agree, at most once per check. Called
     /// on the leader.
     pub(super) fn judge(&mut self, me: MemberId, voters: &[u64]) -> Option<StateDigest> {
-        let mine = self.last.filter(|_| !self.judged)?;
+        if self.judged {
+            return None;
+        }
+        let mine = self.last?;
         let mut counts: BTreeMap<[u8; 32], usize> = BTreeMap::new();
         for &voter in voters {
             let digest =

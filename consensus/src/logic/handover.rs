@@ -79,7 +79,9 @@ impl<S: StateMachine> Member<S> {
         let was = std::mem::replace(&mut self.space.log, space);
         if space == LogSpace::Enough {
             self.space.handed_to.clear();
-        } else if let Some(latest) = self.snapshots.latest.filter(|_| was == LogSpace::Enough) {
+        } else if was == LogSpace::Enough
+            && let Some(latest) = self.snapshots.latest
+        {
             // Free space by discarding the log between the previous snapshot and the latest one.
             effects.push(Effect::Disk(Job::Compact { through: latest.index }));
         }

@@ -77,7 +77,7 @@ fn list(call: &Call, query: EventQuery) -> Result<Vec<Event>> {
         Some(after) => call.cluster().events_after(after, &filter, limit)?,
         None => call.cluster().events_before(query.before, &filter, limit)?,
     };
-    let last = found.events.last().filter(|_| found.has_more).map(|it| it.id);
+    let last = if found.has_more { found.events.last().map(|it| it.id) } else { None };
     let (after, before) = if query.after.is_some() { (last, None) } else { (None, last) };
     call.continue_with(last.map(move |_| EventQuery { after, before, ..query }));
     Ok(found.events)

@@ -170,7 +170,7 @@ async fn download(call: Call, _: DownloadQuery, request: Request) -> Result<Resp
     let tag = content.file().map(|it| format!("\"{it}\""));
     // A name may have got another file since the first part was sent.
     let is_same = ["", tag.as_deref().unwrap_or("")].contains(&text(&asked, &header::IF_RANGE));
-    let part = range(text(&asked, &header::RANGE), length).filter(|_| is_same);
+    let part = if is_same { range(text(&asked, &header::RANGE), length) } else { None };
     if part.as_ref().is_some_and(Range::is_empty) {
         let problem = Code::WrongRange.because(format!("the file has {length} bytes"));
         return Ok(

@@ -32,10 +32,11 @@ impl Environment {
         let inherits = flags.inherit_env || has_inherited && !flags.no_inherit_env;
         Environment {
             inherits,
-            names: std::env::vars_os()
-                .filter(|_| inherits)
-                .filter_map(|(name, _)| name.into_string().ok())
-                .collect(),
+            names: if inherits {
+                std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).collect()
+            } else {
+                Default::default()
+            },
             path: std::env::var("PATH").unwrap_or_default(),
         }
     }

@@ -61,7 +61,11 @@ pub(super) fn adopt(
     {
         output::notes(
             Code::NodeTrouble,
-            facts.as_ref().err().filter(|_| is_first).map(|error| format!("{name}: {error}")),
+            if is_first {
+                facts.as_ref().err().map(|error| format!("{name}: {error}"))
+            } else {
+                None
+            },
         );
         found.extend(facts.ok().and_then(|it| described(name, &it)));
     }

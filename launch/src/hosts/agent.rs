@@ -61,7 +61,10 @@ pub fn run() -> Result<(), Failure> {
         (service::starts_at_boot(folder), service::errors(folder));
     reply.is_running = is_held(folder);
     let key = |node: HostNode| {
-        let data = Some(node.data(folder)).filter(|_| node.config(folder).exists())?;
+        if !node.config(folder).exists() {
+            return None;
+        }
+        let data = node.data(folder);
         Some((node, Credentials::read(&data.join(NODE_FILE)).ok()??.key.public().to_string()))
     };
     reply.keys = HostNode::all(DISKS).filter_map(key).collect();

@@ -125,7 +125,10 @@ impl Admin {
         if !errors.is_empty() {
             return Err(Failure::failed(errors.join("\n")));
         }
-        let Some(node) = missing.first().filter(|_| !is_there) else { return Ok(()) };
+        if is_there {
+            return Ok(());
+        }
+        let Some(node) = missing.first() else { return Ok(()) };
         let Host { name, folder, place, .. } = host;
         Err(Failure::failed(format!(
             "{name}: its {node} does not answer at {}",

@@ -77,8 +77,10 @@ impl Connections {
                 .stdout;
         let has = |line: &str| settings.lines().any(|it| it.starts_with(line));
         let socket = self.sockets.as_ref()?.path().join(node::machine::id(host).to_string());
-        let own = (!has("controlpath ")).then(|| format!("-oControlPath={}", socket.display()));
-        let own = own.filter(|_| has("controlmaster "))?;
+        if has("controlpath ") || !has("controlmaster ") {
+            return None;
+        }
+        let own = format!("-oControlPath={}", socket.display());
         Some(vec![own, "-oControlMaster=auto".into(), "-oControlPersist=600".into()])
     }
 }

@@ -181,7 +181,7 @@ impl<'a> Survey<'a> {
         let data = record.data.as_deref().unwrap_or_default();
         let facts = self.facts(name, known.map_or("", |it| &it.folder), data)?;
         let fact = |key: &str| facts.get(key).map_or("", String::as_str);
-        if let Some(known) = known.filter(|_| !has_lost_disk) {
+        if !has_lost_disk && let Some(known) = known {
             let tiers = STORING.into_iter().filter(|it| known.tiers.contains(it));
             refuse_unmounted(name, &known.folder, &known.mounts, tiers, &facts)?;
         }

@@ -382,7 +382,8 @@ impl Run {
         let failed = || "store your key".into();
         let is_member = |it: &Surveyed| it.state.is_running || it.state.keys.len() > 1;
         let first = self.hosts.iter().position(|it| it.host.tiers.contains(&Role::Master));
-        let Some(first) = first.filter(|_| !self.hosts.iter().any(is_member)) else {
+        let first = if self.hosts.iter().any(is_member) { None } else { first };
+        let Some(first) = first else {
             return Err(Failure::failed(format!(
                 "your key, {}, is missing",
                 self.files.key.display()

@@ -96,7 +96,8 @@ fn make_folder(folder: &Path) -> Result<String, Failure> {
 /// writing there anyway.
 fn log_folder(file: &Path, data: &str, tier: Role) -> Result<Option<String>, Failure> {
     let own = "such as /var/log/remuda/node.log, or leave it out to use the journal";
-    let Some(folder) = file.parent().filter(|_| file.is_absolute()) else {
+    let folder = if file.is_absolute() { file.parent() } else { None };
+    let Some(folder) = folder else {
         return Err(Failure::usage("a service needs an absolute path as `log_file`").hint(own));
     };
     let is_new = !folder.exists();

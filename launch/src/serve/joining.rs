@@ -152,10 +152,8 @@ pub(super) fn own_address(
         ))
     })?;
     let port = masters.first().and_then(|it| it.rsplit(':').next()?.parse().ok());
-    Ok(format!(
-        "tcp://{}",
-        SocketAddr::new(own, port.filter(|_| tier == Role::Master).unwrap_or(0))
-    ))
+    let port = if tier == Role::Master { port.unwrap_or(0) } else { 0 };
+    Ok(format!("tcp://{}", SocketAddr::new(own, port)))
 }
 
 /// Returns the local address from which this machine reaches a master. Connecting a UDP socket

@@ -86,8 +86,10 @@ impl Builder {
             }
         }
         let mut nodes = gathering.finish().unwrap_or_default();
-        for node in nodes.iter_mut().filter(|_| readers.is_everybody) {
-            node.mode |= if node.mode & 0o100 == 0 { 0o444 } else { 0o555 };
+        if readers.is_everybody {
+            for node in &mut nodes {
+                node.mode |= if node.mode & 0o100 == 0 { 0o444 } else { 0o555 };
+            }
         }
         Ok(build(&nodes, readers.owner, uuid)?)
     }

@@ -312,8 +312,7 @@ impl Filesystem for Server {
     }
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let found = Some(name).filter(|_| parent.0 == ROOT);
-        let found = found.and_then(|name| self.table.look_up(name));
+        let found = if parent.0 == ROOT { self.table.look_up(name) } else { None };
         match found.and_then(|inode| self.attributes(inode)) {
             // Do not let the kernel cache the name, or it would still find a removed image.
             Some(attributes) => {

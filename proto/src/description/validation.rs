@@ -285,7 +285,9 @@ impl JobDescription {
             let lines = count(b"{line}");
             let mut bytes = argument.len() - indexes * "{index}".len() + indexes * index_bytes;
             let mut with = String::new();
-            if let Some((line, line_bytes)) = longest_line.filter(|_| lines > 0) {
+            if lines > 0
+                && let Some((line, line_bytes)) = longest_line
+            {
                 bytes = (bytes - lines * "{line}".len())
                     .saturating_add(lines.saturating_mul(line_bytes));
                 with = format!(" with line {line} filled in");

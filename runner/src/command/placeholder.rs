@@ -67,7 +67,7 @@ impl Item {
 
     /// Returns the item for a placeholder. Behind a name, as in `out/{}`, a path with `..` would lead out of that.
     fn placed(&self, follows_name: bool) -> &Item {
-        self.typed.as_deref().filter(|_| follows_name).unwrap_or(self)
+        if follows_name { self.typed.as_deref().unwrap_or(self) } else { self }
     }
 
     /// Returns an item for each value of `{}`.

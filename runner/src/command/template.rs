@@ -379,7 +379,7 @@ pub(crate) fn line_of(words: &[Vec<u8>], is_text: bool) -> Vec<u8> {
 
 fn text_of(words: &[Vec<u8>], assignment_count: usize, may_have_marks: bool) -> Vec<u8> {
     let spell = |(position, word): (usize, &Vec<u8>)| {
-        let assignment = split_assignment(word).filter(|_| position < assignment_count);
+        let assignment = if position < assignment_count { split_assignment(word) } else { None };
         let (name, value) = assignment.unwrap_or((b"", word));
         [name, &quoted_argument(value, may_have_marks)].concat()
     };

@@ -93,7 +93,10 @@ impl EventLoop<'_> {
     }
 
     pub(super) fn print_held(&mut self, task: Task) -> Result<(), Failure> {
-        let Some(held) = task.held.filter(|_| !self.has_gap) else { return Ok(()) };
+        if self.has_gap {
+            return Ok(());
+        }
+        let Some(held) = task.held else { return Ok(()) };
         self.progress.hide();
         held.print(self.site.cluster.client(), &mut self.printer, &task.label)?;
         self.journal.add_printed(&task.keys, Some(&held))

@@ -23,9 +23,11 @@ impl EventLoop<'_> {
         for (worker, activity) in workers.activities(None).or_fail()?.tasks {
             let position =
                 self.jobs.get(&activity.job).map(|open| open.first_position + activity.task.0);
-            let entry = position
-                .filter(|_| !self.flags.keep_order || position == first)
-                .and_then(|position| self.entries.get_mut(&position));
+            let entry = if !self.flags.keep_order || position == first {
+                position.and_then(|position| self.entries.get_mut(&position))
+            } else {
+                None
+            };
             let Some(entry) = entry.filter(|entry| {
                 entry.job == activity.job && matches!(entry.state, State::Unfinished)
             }) else {

@@ -231,8 +231,10 @@ impl EventLoop<'_> {
             }
         }
         // Another run's copy stays if this one has not found the task done.
-        self.journal
-            .add_printed(&entry.keys, entry.held.as_ref().filter(|_| !entry.keys.is_empty()))?;
+        self.journal.add_printed(
+            &entry.keys,
+            if entry.keys.is_empty() { None } else { entry.held.as_ref() },
+        )?;
         remove_files(&streams);
         entry.followers.into_iter().try_for_each(|task| self.print_held(task))?;
         self.release(entry.job)

@@ -336,7 +336,8 @@ impl Tasks {
                 self.ahead.push_back((item, bytes));
             }
             // In other groups, the items that are done would run again.
-            let earlier_count = self.history.slot_count.filter(|_| self.has_numbered_tasks());
+            let earlier_count =
+                if self.has_numbered_tasks() { self.history.slot_count } else { None };
             self.share = self.ahead.len().div_ceil(earlier_count.unwrap_or(self.slot_count));
         }
         if let Some(count) = self.held_count_ahead() {

@@ -25,7 +25,9 @@ impl AllowedGaps {
         // A real name may have the signs of a pattern, so each counts both ways.
         let literal = |path: &Path| escape(path.as_os_str().as_bytes());
         for path in typed {
-            if let Some(name) = path.file_name().filter(|_| path.iter().count() == 1) {
+            if path.iter().count() == 1
+                && let Some(name) = path.file_name()
+            {
                 let texts = [&*name.to_string_lossy(), &literal(name.as_ref())];
                 all.names.extend(texts.map(Pattern::new));
             } else {

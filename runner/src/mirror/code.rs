@@ -35,7 +35,8 @@ impl Code {
     /// Returns the programs that it starts, as they are written.
     pub(crate) fn programs(&self) -> impl Iterator<Item = &str> {
         let first_line = self.text.strip_prefix("#!/usr/bin/env ").and_then(|it| it.lines().next());
-        let lines = first_line.into_iter().chain(self.lines().filter(|_| self.is_of_shell));
+        let shell_lines = if self.is_of_shell { Vec::from_iter(self.lines()) } else { Vec::new() };
+        let lines = first_line.into_iter().chain(shell_lines);
         let commands = lines.flat_map(|line| line.split([';', '|', '&', '(', '`']));
         commands.filter_map(|command| words_from_program(command).next())
     }

@@ -27,7 +27,7 @@ impl CodeCheck {
             own_paths.flat_map(|path| spellings_from_home(&path).into_iter().chain([path]));
         CodeCheck {
             variables: UnsentVariables::beside(sent, &flags.secret),
-            own_paths: own_paths.filter(|_| !is_allowed).collect(),
+            own_paths: if is_allowed { Default::default() } else { own_paths.collect() },
         }
     }
 

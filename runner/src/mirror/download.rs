@@ -234,8 +234,12 @@ impl Download {
         }
         obstacles.extend(self.finish_folders(report, origin));
         // Only root could have given a file away here. For others, tar and `cp -p` do not even try.
-        let given_away = report.with_other_user.iter().filter(|_| geteuid().is_root());
-        for name in given_away.chain(&report.with_other_group) {
+        let given_away = if geteuid().is_root() {
+            Vec::from_iter(report.with_other_user.iter())
+        } else {
+            Vec::new()
+        };
+        for name in given_away.into_iter().chain(&report.with_other_group) {
             remarkable.push((self.name_here(name), Arrival::WithoutOwner));
         }
         let deleted = report.deleted.iter().map(|name| self.name_here(name)).collect();

@@ -36,7 +36,10 @@ impl Named {
     /// Returns it as a pattern, if it is a word such as `**/.zarray`.
     pub(crate) fn as_pattern_of_hidden(&self) -> Option<Pattern> {
         let path = self.path.strip_prefix(".").unwrap_or(&self.path);
-        let text = path.to_str().filter(|_| self.source == Source::Word)?;
+        if self.source != Source::Word {
+            return None;
+        }
+        let text = path.to_str()?;
         path.iter().any(is_hidden).then(|| Pattern::new(text))
     }
 
@@ -142,7 +145,9 @@ fn meanings_after_cd(
     let elsewhere = item_paths.iter().filter(|path| path.starts_with(".."));
     let mut parents = BTreeSet::new();
     for item in elsewhere {
-        parents.extend(item.parent().filter(|_| item.is_dir()).map(Path::to_owned));
+        if item.is_dir() {
+            parents.extend(item.parent().map(Path::to_owned));
+        }
         parents.extend(item.parent().map(|folder| folder.join("..")));
     }
     parents.extend(named.iter().map(|folder| folder.join("..")));

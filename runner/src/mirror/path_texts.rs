@@ -38,7 +38,10 @@ fn uses_variable_as_text(text: &str, name: &str) -> bool {
             return false;
         }
         let before_read = before.strip_suffix("${").or(before.strip_suffix('$'));
-        let Some(before_read) = before_read.filter(|_| !after.starts_with(is_name_letter)) else {
+        if after.starts_with(is_name_letter) {
+            continue;
+        }
+        let Some(before_read) = before_read else {
             continue;
         };
         let has_braces = before.ends_with('{');

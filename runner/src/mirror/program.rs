@@ -79,7 +79,10 @@ pub(crate) fn note_own(
     let has_own_path = flags.image.is_some()
         || flags.conda.is_some()
         || variables.iter().any(|(name, _)| name == "PATH");
-    let Some(path) = std::env::var_os("PATH").filter(|_| !has_own_path) else { return };
+    if has_own_path {
+        return;
+    }
+    let Some(path) = std::env::var_os("PATH") else { return };
     let environments = ["VIRTUAL_ENV", "CONDA_PREFIX"].into_iter().filter_map(std::env::var_os);
     let mut own = Vec::from_iter(environments.filter(|it| !it.is_empty()).map(PathBuf::from));
     own.push(folder.to_owned());
@@ -146,7 +149,8 @@ fn activated_venv(flags: &Run, command: &CommandCode) -> Option<PathBuf> {
         let venv = Path::new(words.nth(1)?);
         let is_venv = |folder: &&Path| folder.join("pyvenv.cfg").is_file();
         // A computed path can lead only to one that is included.
-        let included = flags.include.iter().map(PathBuf::as_path).filter(|_| before.contains('$'));
+        let included = if before.contains('$') { &flags.include[..] } else { &[] };
+        let included = included.iter().map(PathBuf::as_path);
         Some(venv)
             .filter(|venv| venv.is_relative())
             .into_iter()

@@ -193,5 +193,8 @@ impl Code {
 
 /// In `$here/a.sh` and `$(dirname $0)/a.sh`, the folder is most often the script's own.
 fn without_computed_folder(word: &str) -> &str {
-    word.split_once('/').filter(|_| word.starts_with(['$', '/'])).map_or(word, |(_, rest)| rest)
+    match word.split_once('/') {
+        Some((_, rest)) if word.starts_with(['$', '/']) => rest,
+        _ => word,
+    }
 }

@@ -155,7 +155,8 @@ impl Place<'_> {
 
     fn is_assignment(&self, name: &str, code: &Code) -> bool {
         let is_quoted = ["=\"", "=$(", "=`"].iter().any(|start| self.after.starts_with(start));
-        let value = self.after.split(' ').next().filter(|_| !is_quoted).unwrap_or(self.after);
+        let value =
+            if is_quoted { self.after } else { self.after.split(' ').next().unwrap_or(self.after) };
         // In `SEED=${SEED:-1}`, the old value counts.
         let has_itself = value.split(|letter| !is_of_name(letter)).any(|word| word == name);
         let words = Vec::from_iter(self.before.split_whitespace());

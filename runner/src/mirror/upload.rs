@@ -145,7 +145,9 @@ impl Upload {
             Code::Upload,
             (!left_out.is_empty()).then(|| format!("not sent: {}", first_few(left_out))),
         );
-        if let Some(tree) = self.tree.filter(|_| unsent.is_empty()) {
+        if unsent.is_empty()
+            && let Some(tree) = self.tree
+        {
             return Ok(tree);
         }
         let bar = Progress::files();

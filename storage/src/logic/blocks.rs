@@ -226,7 +226,8 @@ impl Storage {
         }
         self.reads.release(requester.peer, 0);
         // Many readers may have asked before the first read showed that the block is large.
-        let holder = self.hot.reading.remove(&ticket).filter(|_| result.is_ok());
+        let holder = self.hot.reading.remove(&ticket);
+        let holder = if result.is_ok() { holder } else { None };
         if let Some(referral) =
             holder.and_then(|it| self.hot.refer(now, block, it, envelope(requester)))
         {

@@ -172,7 +172,8 @@ impl Collection {
             return false;
         }
         let is_trusted = self.round >= self.first_trusted;
-        let Some(&page) = self.live_set.get(self.done).filter(|_| is_trusted) else {
+        let page = if is_trusted { self.live_set.get(self.done) } else { None };
+        let Some(&page) = page else {
             self.collected_round = self.round;
             self.live_set.clear();
             self.done = 0;

@@ -185,7 +185,7 @@ mod tests {
             *counts.entry(holder).or_default() += 1;
         }
         assert_eq!((counts[&None], counts.values().max()), (2, Some(&4)));
-        assert_eq!((0..10_000).filter(|_| hot.book_spare(Instant(1), BlockId(1))).count(), 80);
+        assert_eq!((0..10_000).filter(|_try| hot.book_spare(Instant(1), BlockId(1))).count(), 80);
         assert_eq!(read(&mut hot, Instant(1) + COOLING, SHARED_BYTES, 10_001), None);
     }
 

@@ -319,8 +319,8 @@ impl Membership {
         if reported.sweep_round >= self.rounds.collection {
             self.rounds.collection = reported.sweep_round;
             let pages = items_of::<WireUuid>(live_set).unwrap_or_default();
-            let pages = pages.iter().filter(|_| reported.is_proven == 1);
-            self.live_set = pages.map(|&page| page.into()).collect();
+            let pages = if reported.is_proven == 1 { pages } else { &[] };
+            self.live_set = pages.iter().map(|&page| page.into()).collect();
         }
         let given_up = items_of::<WireUuid>(given_up).unwrap_or_default();
         self.given_up = given_up.iter().map(|&store| store.into()).collect();

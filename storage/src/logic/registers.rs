@@ -287,7 +287,10 @@ impl Registers {
         let mut left = self.parts.all().filter(|&part| !self.parts.is_kept(part));
         let found = left.find_map(|part| {
             let addresses = self.copies.addresses(part, FORGET_COUNT);
-            let active = self.parts.active(part).filter(|_| !addresses.is_empty())?;
+            if addresses.is_empty() {
+                return None;
+            }
+            let active = self.parts.active(part)?;
             // Seal below the active version, so that this replica never reports the shard as empty.
             let version = RingVersion(active.0.checked_sub(1)?);
             Some((part, version, addresses))

@@ -53,13 +53,13 @@ impl BlockRepairs {
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let fetched = self.damaged.values().filter(|damage| damage.is_fetched).count();
         let waiting = self.damaged.values().filter(|damage| !damage.is_fetched);
-        waiting.map(|damage| damage.due).min().filter(|_| fetched < CONCURRENT_REPAIRS)
+        if fetched < CONCURRENT_REPAIRS { waiting.map(|damage| damage.due).min() } else { None }
     }
 
     pub(super) fn due(&self, now: Instant) -> Option<BlockId> {
         let fetched = self.damaged.values().filter(|damage| damage.is_fetched).count();
         let mut due = self.damaged.iter().filter(|(_, it)| !it.is_fetched && it.due <= now);
-        due.next().map(|(&block, _)| block).filter(|_| fetched < CONCURRENT_REPAIRS)
+        if fetched < CONCURRENT_REPAIRS { due.next().map(|(&block, _)| block) } else { None }
     }
 
     pub(super) fn check_invariants(&self) {

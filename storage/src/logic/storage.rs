@@ -212,10 +212,10 @@ impl Storage {
             self.fetches.next_deadline(),
             self.membership.next_deadline(),
             self.reconcile.next_deadline(),
-            self.scrub.next_deadline().filter(|_| !self.is_scrub_waiting()),
+            if self.is_scrub_waiting() { None } else { self.scrub.next_deadline() },
             self.collection.next_deadline(),
             self.registers.next_deadline(),
-            self.repairs.next_deadline().filter(|_| self.membership.rings().is_some()),
+            if self.membership.rings().is_some() { self.repairs.next_deadline() } else { None },
         ];
         deadlines.into_iter().flatten().min()
     }

@@ -344,7 +344,10 @@ impl Store {
 
     fn begin_rewrite(&mut self) -> bool {
         let most = (2 * self.live.log_bytes + self.limits.slack_bytes).max(self.rewrite_above);
-        let Some(number) = self.log.number.checked_add(1).filter(|_| self.log.end > most) else {
+        if self.log.end <= most {
+            return false;
+        }
+        let Some(number) = self.log.number.checked_add(1) else {
             return false;
         };
         match Rewrite::begin(&*self.files, &self.folder, number) {

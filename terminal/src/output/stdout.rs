@@ -30,8 +30,8 @@ pub fn wrote(stream: style::Stream, bytes: &[u8]) {
         let place = |stream| rustix::fs::fstat(stream).map(|it| (it.st_dev, it.st_ino));
         place(rustix::stdio::stdout()) == place(rustix::stdio::stderr())
     });
-    if let Some(last) =
-        bytes.last().filter(|_| matches!(stream, style::Stream::Error) || *IS_ONE_PLACE)
+    if (matches!(stream, style::Stream::Error) || *IS_ONE_PLACE)
+        && let Some(last) = bytes.last()
     {
         IS_LINE_OPEN.store(*last != b'\n', Ordering::Relaxed);
     }

@@ -105,7 +105,7 @@ impl Files for FakeDisk {
 
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
         let state = self.lock();
-        Ok(state.free().filter(|_| !state.hides_capacity).unwrap_or(u64::MAX))
+        Ok(if state.hides_capacity { u64::MAX } else { state.free().unwrap_or(u64::MAX) })
     }
 }
 

@@ -50,8 +50,9 @@ impl Order {
     /// Registers a job that a client will submit.
     pub(crate) fn planned(&mut self, plan: &JobPlan) {
         self.has_ended.extend(plan.awaits.map(|job| (job, false)));
-        self.done
-            .extend(plan.awaits.filter(|_| plan.needs_success).map(|job| (job, BTreeSet::new())));
+        if plan.needs_success {
+            self.done.extend(plan.awaits.map(|job| (job, BTreeSet::new())));
+        }
         self.plans.insert(plan.job, plan.clone());
     }
 
@@ -61,8 +62,8 @@ impl Order {
             *has_ended |= cluster.jobs.get(job).is_some_and(|job| job.state.is_final());
         }
         for plan in self.plans.values() {
-            if let Some((id, job)) =
-                plan.awaits.filter(|_| plan.follows).and_then(|it| cluster.jobs.get_key_value(&it))
+            if plan.follows
+                && let Some((id, job)) = plan.awaits.and_then(|it| cluster.jobs.get_key_value(&it))
                 && self
                     .followed
                     .get(id)
@@ -153,7 +154,7 @@ impl Order {
     fn check_stops(&self) -> Result<(), Violation> {
         let is_early = |plan: &&JobPlan| {
             let until = plan.awaits.and_then(|awaited| self.stopping_until.get(&awaited));
-            let start = self.first_starts.get(&plan.job).filter(|_| !plan.follows);
+            let start = if plan.follows { None } else { self.first_starts.get(&plan.job) };
             start.zip(until).is_some_and(|(start, until)| start < until)
         };
         let early = self.plans.values().find(is_early).map(|plan| plan.job);
@@ -182,9 +183,13 @@ impl Order {
         check(!tasks.clone().any(|it| plan.is_reused(it)), "a reused task never runs", || {
             format!("tasks {tasks:?} of job {job}")
         })?;
-        let early = plan.awaits.filter(|_| plan.follows).and_then(|awaited| {
-            tasks.clone().find(|task| !self.has_passed_on(awaited, *task, plan.needs_success))
-        });
+        let early = if plan.follows {
+            plan.awaits.and_then(|awaited| {
+                tasks.clone().find(|task| !self.has_passed_on(awaited, *task, plan.needs_success))
+            })
+        } else {
+            None
+        };
         check(
             early.is_none(),
             "no task begins before its own task in the job that it follows",
@@ -194,7 +199,10 @@ impl Order {
         check(may_begin, "no task begins before the job that it waits for has ended", || {
             format!("tasks {tasks:?} of job {job}, which waits for {:?}", plan.awaits)
         })?;
-        if let Some(awaited) = plan.awaits.filter(|_| plan.needs_success && !plan.follows) {
+        if plan.needs_success
+            && !plan.follows
+            && let Some(awaited) = plan.awaits
+        {
             let done = &self.done[&awaited];
             let promise =
                 "a job starts only when each task is done in some part of the one it needs";

@@ -28,7 +28,7 @@ impl Revocation {
         let permits = cluster.access.permits();
         let is_revoked =
             permits.iter().any(|it| it.key == key_of(node) && it.role == KeyRole::Revoked);
-        if let Some(known) = cluster.nodes.nodes.get(&node).filter(|_| is_revoked) {
+        if is_revoked && let Some(known) = cluster.nodes.nodes.get(&node) {
             let now = (known.registration.incarnation, known.last_frame);
             let before = *self.worker.get_or_insert(now);
             check(now == before, ACCESS, || {

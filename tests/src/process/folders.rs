@@ -136,7 +136,7 @@ impl Tier for FolderClient {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        let own = self.due.filter(|_| !self.script.is_waiting());
+        let own = if self.script.is_waiting() { None } else { self.due };
         [own, self.logic.next_deadline(self.now), self.edge.next_deadline()]
             .into_iter()
             .flatten()

@@ -70,7 +70,10 @@ impl RingClient {
 
     /// Returns the time at which the next change is due.
     fn due(&self) -> Option<Instant> {
-        let order = self.orders.get(self.done).filter(|_| !self.is_asking)?;
+        if self.is_asking {
+            return None;
+        }
+        let order = self.orders.get(self.done)?;
         Some(self.begin_at.max(self.started + order.after))
     }
 

@@ -97,7 +97,10 @@ impl ThirdPartyClient {
 
 impl Questions {
     fn heard(&mut self, record: &Record<'_>, requests: &mut Vec<Request>) {
-        let Some(asked) = self.asked.filter(|_| record.request_id() == self.last_request) else {
+        if record.request_id() != self.last_request {
+            return;
+        }
+        let Some(asked) = self.asked else {
             return;
         };
         let (file, expected) = &self.files[asked];

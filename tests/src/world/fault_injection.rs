@@ -109,8 +109,10 @@ impl World {
             Fault::Signal { process, lasts } => {
                 let machine = &mut self.machines[process.0];
                 let is_fit = machine.is_awake() && self.revoked_worker != Some(process);
-                let Some(Process::Tier(worker)) = machine.process.as_mut().filter(|_| is_fit)
-                else {
+                if !is_fit {
+                    return Ok(());
+                }
+                let Some(Process::Tier(worker)) = machine.process.as_mut() else {
                     return Ok(());
                 };
                 worker.signal(machine.clock.local(now));

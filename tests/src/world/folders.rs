@@ -50,7 +50,10 @@ impl World {
     pub(super) fn roll_back(&mut self, process: ProcessId) -> Result<(), Violation> {
         let machine = &mut self.machines[process.0];
         let is_running = machine.process.is_some() && !self.is_healed;
-        let Some(snapshot) = machine.snapshot.take().filter(|_| is_running) else { return Ok(()) };
+        let Some(snapshot) = machine.snapshot.take() else { return Ok(()) };
+        if !is_running {
+            return Ok(());
+        }
         self.crash(process, Death::Killed);
         self.blocks.spoil(self.disk_of(process));
         let machine = &mut self.machines[process.0];

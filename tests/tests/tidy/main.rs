@@ -213,9 +213,11 @@ fn confined_third_party_crates_are_used_only_where_allowed() {
             }
         }
         let foreign = package.uses.iter().filter(|(_, only_tests)| !**only_tests);
-        for (used, _) in foreign.filter(|_| package.name == "proto") {
-            if !PROTO_USES.contains(&used.as_str()) {
-                found.push(format!("proto uses {used}"));
+        if package.name == "proto" {
+            for (used, _) in foreign {
+                if !PROTO_USES.contains(&used.as_str()) {
+                    found.push(format!("proto uses {used}"));
+                }
             }
         }
     }
@@ -328,6 +330,13 @@ fn no_markers_of_unfinished_work_remain() {
     let files = tree();
     let found = files.iter().flat_map(|file| mentions(file, LEFT_OPEN)).collect();
     none("a mark of something unfinished", found);
+}
+
+#[test]
+fn conditions_are_written_with_if() {
+    let hides_one = |file: &Source| file.code.contains(concat!(".filter(", "|_|"));
+    let found = rust_files().into_iter().filter(hides_one).map(|file| file.path).collect();
+    none("a filter that ignores its value; write `if`", found);
 }
 
 #[test]

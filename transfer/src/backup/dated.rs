@@ -114,7 +114,10 @@ impl Dated {
     pub(super) fn read(&self, place: &Place) -> Result<Option<Content>> {
         let decode = |bytes: Vec<u8>| {
             let (rest, digest) = bytes.split_last_chunk()?;
-            let content = rest.strip_prefix(MAGIC).filter(|_| digest_of(rest) == *digest)?;
+            if digest_of(rest) != *digest {
+                return None;
+            }
+            let content = rest.strip_prefix(MAGIC)?;
             postcard::from_bytes(content).ok()
         };
         Ok(place.get(&self.name())?.and_then(decode))

@@ -117,7 +117,8 @@ impl SavedState<'_> {
         self.refuse_other(&old, &backup)?;
         let catalogue = Catalogue::read(&self.place, state_in(&old).as_ref())?;
         // The only backup so far may be a partial one, which is not the place's `state`.
-        if let Some(first) = catalogue.backups.last().filter(|_| old.is_empty())
+        if old.is_empty()
+            && let Some(first) = catalogue.backups.last()
             && let Some(content) = first.read(&self.place)?
         {
             self.refuse_other(&content.files, &backup)?;

@@ -70,7 +70,7 @@ impl HttpService for Connector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (parts, body) = request.into_parts();
         let request = Request::from_parts(parts, body.collect().await?.to_bytes());
-        let provider = self.0.credentials.get().filter(|_| request.method() == "PUT");
+        let provider = if request.method() == "PUT" { self.0.credentials.get() } else { None };
         let credential = match provider {
             Some(provider) => provider.get_credential().await.ok(),
             None => None,

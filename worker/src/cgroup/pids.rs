@@ -72,7 +72,7 @@ impl PidsCgroups {
 
     /// Returns the limit for all tasks together, if cgroups are unavailable.
     pub(crate) fn together(&self) -> Option<u64> {
-        let limit = self.limit.filter(|_| self.place.is_none());
+        let limit = if self.place.is_none() { self.limit } else { None };
         limit.map(|limit| limit.together)
     }
 

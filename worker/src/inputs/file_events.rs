@@ -85,8 +85,11 @@ impl Instance {
                 } else if event.events().contains(ReadFlags::CLOSE_WRITE) {
                     seen.closed.insert(event.wd());
                 } else if event.events().contains(ReadFlags::OPEN) {
-                    let name =
-                        event.file_name().filter(|_| !event.events().contains(ReadFlags::ISDIR));
+                    let name = if event.events().contains(ReadFlags::ISDIR) {
+                        None
+                    } else {
+                        event.file_name()
+                    };
                     let name = name.map(|name| OsStr::from_bytes(name.to_bytes()).to_owned());
                     seen.opened.extend(name.map(|name| (event.wd(), name)));
                 } else {
@@ -111,7 +114,10 @@ impl Subscription {
         flags.set(WatchFlags::OPEN, is_folder);
         let mut instance = self.events.0.lock();
         let has_room = is_folder || instance.owners.len() < instance.limit;
-        let inotify = instance.inotify.as_ref().filter(|_| has_room)?;
+        if !has_room {
+            return None;
+        }
+        let inotify = instance.inotify.as_ref()?;
         let watch = inotify::add_watch(inotify, path, flags).ok()?;
         instance.owners.insert(watch, self.number);
         self.watches.push(watch);

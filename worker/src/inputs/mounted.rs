@@ -439,7 +439,7 @@ impl State {
     }
 
     fn image_failures(&self, shown: &MountedJob) -> FailedReads {
-        let images = self.images.as_ref().filter(|_| shown.is_image);
+        let images = if shown.is_image { self.images.as_ref() } else { None };
         images.map_or_else(FailedReads::default, |images| images.failed_reads(shown.number))
     }
 

@@ -15,7 +15,10 @@ pub(super) fn of_pieces(
     client: &Client,
     reader: &ResultReader,
 ) -> Option<String> {
-    let (task, name) = input.path.split_once('/').filter(|_| spec.description.retry.is_none())?;
+    if spec.description.retry.is_some() {
+        return None;
+    }
+    let (task, name) = input.path.split_once('/')?;
     // With `0/{name}`, a job chooses among all outputs.
     let pattern = Some(fill_pattern(name, &Default::default())).filter(|pattern| pattern != "*")?;
     let pattern = Pattern::new(&pattern);

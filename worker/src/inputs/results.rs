@@ -174,7 +174,9 @@ impl JobOutputsInput {
     }
 
     pub(super) fn mounted_at(&mut self, mount: &Path) {
-        if let Some((at, _)) = self.shared.as_mut().filter(|_| self.tree.is_some()) {
+        if self.tree.is_some()
+            && let Some((at, _)) = self.shared.as_mut()
+        {
             *at = mount.join(&*at);
         }
     }
@@ -209,7 +211,9 @@ impl JobOutputsInput {
             }
             note => notes.extend(note.into_iter().chain(self.gap.clone())),
         }
-        notes.extend(self.omission.clone().filter(|_| reader.0 == TaskIndex(0)));
+        if reader.0 == TaskIndex(0) {
+            notes.extend(self.omission.clone());
+        }
         Ok(NamedPath { name, path: at })
     }
 

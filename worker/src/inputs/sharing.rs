@@ -55,9 +55,9 @@ impl Sharer {
         };
         self.open_count += 1;
         let is_served = self.open_count <= AT_ONCE && (get.offset, get.length) == (0, 0);
-        match self.inputs.owner.0.mounted.as_ref().filter(|_| is_served) {
-            Some(mounted) => mounted.share(block, answer),
-            None => answer(None),
+        match self.inputs.owner.0.mounted.as_ref() {
+            Some(mounted) if is_served => mounted.share(block, answer),
+            _ => answer(None),
         }
         true
     }

@@ -146,7 +146,7 @@ impl Accounting {
     /// Returns the time at which [`Accounting::next_segment`] will have a segment.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.due.filter(|_| self.storing.is_none())
+        if self.storing.is_none() { self.due } else { None }
     }
 
     /// Checks the whole state and panics if an invariant is broken.

@@ -74,7 +74,8 @@ impl Interruptions {
             Tenure::Allocation => wall.min(LONG_WAIT),
             Tenure::Own => Duration(wall.0 / PART).min(LONGEST_PART),
         };
-        let ordered = self.ordered_until(now, &written).filter(|_| self.waiting.len() < ORDERS);
+        let ordered =
+            if self.waiting.len() < ORDERS { self.ordered_until(now, &written) } else { None };
         let wait = ordered.map_or(wait, |until| wait.max(until.since(now)));
         if wait < SHORTEST_WAIT {
             return Some(self.judged(written));

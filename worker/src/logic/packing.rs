@@ -361,7 +361,9 @@ impl Queue {
             self.waiting_bytes -= bytes;
         }
         self.has_stored_call = self.call_interval.is_some();
-        self.call_interval = self.call_interval.filter(|_| !self.waiting.is_empty());
+        if self.waiting.is_empty() {
+            self.call_interval = None;
+        }
         let mut sections = Vec::new();
         for (job, tasks) in jobs.into_iter().filter(|(_, tasks)| !tasks.is_empty()) {
             let mut entries = Vec::new();

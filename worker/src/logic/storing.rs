@@ -247,7 +247,7 @@ impl SegmentUploads {
 
     /// Returns the time of the next tick. The ring query counts only if a master is connected.
     pub(super) fn next_deadline(&self, now: Instant, has_master: bool) -> Option<Instant> {
-        let ask_at = self.ask_at.filter(|_| has_master);
+        let ask_at = if has_master { self.ask_at } else { None };
         let transfer = match self.transfer.is_idle() {
             true => None,
             false => self.transfer.next_deadline(now),

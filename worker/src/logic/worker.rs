@@ -398,7 +398,8 @@ impl Worker {
         self.store_segments(now, effects, &mut network);
         // After `store_segments`, which frees memory for more outputs.
         self.start_tasks(effects);
-        let next = self.held.next().filter(|_| self.free_slot_count() > 0 && !self.is_full());
+        let next =
+            if self.free_slot_count() > 0 && !self.is_full() { self.held.next() } else { None };
         if next.is_some_and(|run| self.capacity.needs_lenders_resource(&run.spec.description)) {
             // The tasks that the lender waits for must not queue behind this one.
             self.return_waiting(&mut network);
@@ -414,9 +415,10 @@ impl Worker {
     pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let has_master = self.masters.is_connected();
         let register = has_master.then_some(self.register_due);
-        let pause = self.frame_pause(now).filter(|_| !self.results.is_empty());
+        let pause = if self.results.is_empty() { None } else { self.frame_pause(now) };
         let frame = self.frame_not_before.or(self.frame_due).or(pause);
-        let balancers = self.balancers.next_deadline().filter(|_| self.membership.assignment != 0);
+        let balancers =
+            if self.membership.assignment != 0 { self.balancers.next_deadline() } else { None };
         let storing = self.storing.next_deadline(now, has_master);
         let segments =
             [self.accounting.next_deadline(), self.packing.next_deadline(self.idle_since), storing];

@@ -146,7 +146,7 @@ fn warm_interpreter(
         return Err(RunError::Unfit(reason));
     }
     let pool = &context.interpreters;
-    pool.free_devices_for(task.devices, Some(environment).filter(|_| !calls.is_fresh));
+    pool.free_devices_for(task.devices, if calls.is_fresh { None } else { Some(environment) });
     while !calls.is_fresh
         && let Some(mut interpreter) = pool.take(environment)
     {

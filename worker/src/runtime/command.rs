@@ -183,7 +183,9 @@ impl CommandRuntime {
             notes.push(Code::Checkpoint, saves.notice());
         }
         let mut ended = ended?;
-        if let Some(paths) = setup.stable_paths.as_ref().filter(|_| ended.left_no_processes) {
+        if ended.left_no_processes
+            && let Some(paths) = setup.stable_paths.as_ref()
+        {
             paths.correct_links(folder)?;
         }
         if prepared.is_disturbed() && !cancel.is_cancelled() {
@@ -206,7 +208,9 @@ impl CommandRuntime {
             );
         }
         // A full disk must not pass for the verdict of a filter.
-        if let Some(step) = stage.sources.step.as_mut().filter(|_| around.disk == Disk::HadRoom) {
+        if around.disk == Disk::HadRoom
+            && let Some(step) = stage.sources.step.as_mut()
+        {
             ended.end = step.judge(ended.end);
         }
         if matches!(ended.end, End::Failed { cause: Cause::None, .. })
@@ -350,7 +354,8 @@ impl CommandRuntime {
         if ending.cause == Cause::DiskFull {
             stage.sources.leftovers = None;
         }
-        if let Some(step) = stage.sources.step.as_mut().filter(|_| ending.state == TaskState::Done)
+        if ending.state == TaskState::Done
+            && let Some(step) = stage.sources.step.as_mut()
         {
             step.take_notices().iter().for_each(|notice| folder.explain(notice));
         }
@@ -390,7 +395,7 @@ impl CommandRuntime {
             let remains = Remains { stage, _inputs: prepared.as_ref().ok().cloned(), folder };
             return remains.store(ending, &self.context, task);
         }
-        let trace = Some(trace).filter(|_| left_no_processes && !stage.has_layer());
+        let trace = if left_no_processes && !stage.has_layer() { Some(trace) } else { None };
         if let Some(mirror) = stage.sources.mirror.take_if(|_| left_no_processes) {
             mirror.recycle(&self.context.spare_copies, cancel);
         }

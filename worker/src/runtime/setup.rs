@@ -64,12 +64,11 @@ impl Setup {
         let view = prepared.view();
         let mut input_gaps = Vec::new();
         // A retry may have another program, or be meant to start fresh.
-        let inherited = stage
-            .sources
-            .step
-            .as_ref()
-            .and_then(|step| step.checkpoint)
-            .filter(|_| description.retry.is_none());
+        let inherited = if description.retry.is_none() {
+            stage.sources.step.as_ref().and_then(|step| step.checkpoint)
+        } else {
+            None
+        };
         let mut checkpoint = match options.checkpoint {
             Some(_) => Some(Resumed::fresh(task, surroundings(folder, view), inherited)?),
             None => None,

@@ -157,9 +157,11 @@ impl Stage {
         {
             return;
         }
-        let original = view
-            .filter(|_| spec.options.start == Start::Workdir)
-            .map(|view| view.inputs.join(WORKDIR_INPUT));
+        let original = if spec.options.start == Start::Workdir {
+            view.map(|view| view.inputs.join(WORKDIR_INPUT))
+        } else {
+            None
+        };
         let changes = self.layer.as_ref().and_then(WritableInputs::changes);
         let searched = match (&self.sources.start, changes) {
             (None, _) => folder.scratch(),

@@ -123,7 +123,9 @@ impl StreamPipe {
     /// Copies the bytes that are in the pipe now, but no later ones: a process may print without end.
     pub(super) fn drain(&mut self) -> io::Result<()> {
         let mut left = ioctl_fionread(&self.reader)? as usize;
-        if let Some(mark) = self.mark.as_ref().filter(|_| left > 0) {
+        if left > 0
+            && let Some(mark) = self.mark.as_ref()
+        {
             // A disk that refuses this byte refuses the stream too, and that error counts.
             let _ = mark.write_all_at(&[1], 0);
         }

@@ -200,7 +200,9 @@ fn descendants(helper: Pid) -> Vec<Process> {
     let mut others = if has_lists { Vec::new() } else { Process::all().unwrap_or_default() };
     let mut parents = vec![helper];
     let mut own = Vec::new();
-    while let Some(parent) = parents.pop().filter(|_| own.len() < MEASURED) {
+    while own.len() < MEASURED
+        && let Some(parent) = parents.pop()
+    {
         let children = match has_lists {
             true => listed_children(parent),
             false => {

@@ -67,7 +67,7 @@ impl Room {
         let changed = Changed::settled_at(folder);
         let is_clean = (changed.is_some() && changed == *clean_at)
             || fs::read_dir(folder).is_ok_and(|mut all| all.all(|it| it.is_ok_and(is_own)));
-        *clean_at = changed.filter(|_| is_clean);
+        *clean_at = if is_clean { changed } else { None };
         let made_s = || self.entrance.site.metadata().map_or(0, |it| it.mtime());
         is_clean && self.entrance.home.as_ref().is_none_or(|it| home::is_untouched(it, made_s()))
     }

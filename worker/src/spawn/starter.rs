@@ -320,7 +320,8 @@ impl Helper {
             false => self.lingering.is_some().then_some(&LINGER),
         };
         let child = self.child.as_mut().or(self.lingering.as_mut().map(|it| &mut it.0));
-        let ending = child.iter().filter(|_| is_running).map(|it| it.ending.as_fd());
+        let ending =
+            if is_running { child.iter().map(|it| it.ending.as_fd()).next() } else { None };
         let pipes = child.iter().flat_map(|it| &it.pipes).map(StreamPipe::reader);
         let all = [self.stream.as_fd()].into_iter().chain(ending).chain(pipes);
         let mut polled: Vec<_> =

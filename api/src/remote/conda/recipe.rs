@@ -173,7 +173,10 @@ fn path_from(file: &Path, name: &str) -> PathBuf {
 }
 
 fn local_path(url: &str) -> Option<PathBuf> {
-    Url::parse(url).ok().filter(|_| url.starts_with("file:/"))?.to_file_path().ok()
+    if !url.starts_with("file:/") {
+        return None;
+    }
+    Url::parse(url).ok()?.to_file_path().ok()
 }
 
 fn unwatched(source: &str) -> Error {

@@ -69,7 +69,7 @@ fn section(text: &str, title: &[&str]) -> BTreeMap<String, String> {
     for line in text.split(['\n', '\r']).filter(|it| !it.trim_start().starts_with(['#', ';'])) {
         if let Some((words, _)) = line.trim().strip_prefix('[').and_then(|it| it.split_once(']')) {
             (is_inside, service) = (words.replace('"', "").trim() == title.join(" "), "");
-        } else if let Some((name, value)) = line.split_once(['=', ':']).filter(|_| is_inside) {
+        } else if is_inside && let Some((name, value)) = line.split_once(['=', ':']) {
             if !line.starts_with(char::is_whitespace) {
                 service = if value.trim().is_empty() { name.trim() } else { "" };
             }

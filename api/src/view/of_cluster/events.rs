@@ -77,7 +77,7 @@ impl Cluster {
     pub fn events_after(&self, id: u64, filter: &EventFilter, limit: u32) -> Result<Events> {
         let found =
             self.events(EventQuery { after_id: id, limit, ..EventQuery::default() }, filter)?;
-        let last = found.events.last().filter(|_| found.has_more);
+        let last = if found.has_more { found.events.last() } else { None };
         Ok(Events { cursor: last.map_or(found.cursor, |it| it.id), ..found })
     }
 
@@ -134,12 +134,14 @@ impl Event {
             kind,
             actor,
             key: (key != PublicKey::default()).then(|| key.to_string()),
-            job: subject.filter(|_| is_of_job == Some(true)),
+            job: if is_of_job == Some(true) { subject } else { None },
             owner,
-            state: wire::JobState::from_wire(entry.state)
-                .filter(|_| kind == EventKind::JobEnded)
-                .map(JobState::of),
-            node: subject.filter(|_| is_of_job == Some(false)),
+            state: if kind == EventKind::JobEnded {
+                wire::JobState::from_wire(entry.state).map(JobState::of)
+            } else {
+                None
+            },
+            node: if is_of_job == Some(false) { subject } else { None },
             name,
             text: match kind {
                 EventKind::Gap => "older events are no longer kept".to_owned(),

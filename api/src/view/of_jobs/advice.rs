@@ -62,7 +62,7 @@ pub(crate) fn advice(
     };
     let time = limit(Cause::TimeLimit, time);
     let of_usage = [cpus(job, usage), short_tasks(status, job, usage), slow_worker(usage)];
-    let of_usage = of_usage.into_iter().filter(|_| !job.has_checkpoints);
+    let of_usage = if job.has_checkpoints { Vec::new() } else { Vec::from(of_usage) };
     [memory, sizes, time].into_iter().chain(of_usage).flatten().collect()
 }
 
@@ -72,17 +72,20 @@ fn hint(text: String, flag: String) -> Advice {
 
 /// Advises a pair for a job of which most tasks have kept the limit that others have reached.
 fn second_size(status: &JobStatus, job: &Description) -> Option<Advice> {
-    let first = job
-        .memory_bytes
-        .filter(|_| job.second_memory_bytes.is_none() && status.done > status.tasks / 2)?;
+    if job.second_memory_bytes.is_some() || status.done <= status.tasks / 2 {
+        return None;
+    }
+    let first = job.memory_bytes?;
     let text = "Most tasks kept that limit. With a second size, only the others get more.";
     Some(hint(text.to_owned(), pair_flag([first, first.saturating_mul(4)])))
 }
 
 /// Advises the pair that would have reserved least, if the job's own sizes have reserved far more.
 fn two_sizes(status: &JobStatus, job: &Description, usage: &Usage) -> Option<Advice> {
-    let (pair, large_count) =
-        usage.needs.best_pair().filter(|_| status.success() && usage.tasks == status.tasks)?;
+    if !status.success() || usage.tasks != status.tasks {
+        return None;
+    }
+    let (pair, large_count) = usage.needs.best_pair()?;
     // A task that has kept the job's first size with little room to spare has not run twice.
     let own = job
         .memory_bytes
@@ -112,7 +115,10 @@ fn less_memory(status: &JobStatus, job: &Description, usage: &Usage) -> Option<A
 
 fn cpus(job: &Description, usage: &Usage) -> Option<Advice> {
     // The CPU time of a short task is mostly that of its start.
-    let requested = job.cpus.filter(|_| usage.wall_us.statistics.p50 >= SHORT_US)?;
+    if usage.wall_us.statistics.p50 < SHORT_US {
+        return None;
+    }
+    let requested = job.cpus?;
     let used = usage.cpu_milli.statistics;
     let typical = used.p50 as f64 / 1_000.0;
     let high = used.p95 as f64 / 1_000.0;
@@ -144,8 +150,10 @@ fn short_tasks(status: &JobStatus, job: &Description, usage: &Usage) -> Option<A
 }
 
 fn slow_worker(usage: &Usage) -> Option<Advice> {
-    let (worker, factor) =
-        usage.slow_worker.as_ref().filter(|_| usage.wall_us.statistics.p50 >= SHORT_US)?;
+    if usage.wall_us.statistics.p50 < SHORT_US {
+        return None;
+    }
+    let (worker, factor) = usage.slow_worker.as_ref()?;
     let text = format!("Tasks took {factor:.1} times as long on {worker} as on the other workers.");
     Some(hint(text, format!("remuda nodes drain {}", quoted(worker))))
 }

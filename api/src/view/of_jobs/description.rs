@@ -79,16 +79,20 @@ impl Job {
     /// or else that of all parts. A request is missing if the parts differ in it.
     pub(crate) fn advised(&self, whole: &Lineage, newest: &Description) -> Result<Description> {
         let mut parts = Vec::new();
-        for part in whole.parts().iter().filter(|_| whole.has_retries()) {
-            let full = self.client().describe_fully(part.id())?.0;
-            parts.push(Description::of(&full.description, &full.options(), &Labels::default()));
+        if whole.has_retries() {
+            for part in whole.parts() {
+                let full = self.client().describe_fully(part.id())?.0;
+                parts.push(Description::of(&full.description, &full.options(), &Labels::default()));
+            }
         }
         let reached = |cause| {
             whole.outcomes(0..u64::MAX).filter(move |it| it.0.cause == cause).map(|it| &parts[it.1])
         };
-        let memory = newest
-            .memory_bytes
-            .filter(|_| parts.iter().all(|it| it.memory_bytes == newest.memory_bytes));
+        let memory = if parts.iter().all(|it| it.memory_bytes == newest.memory_bytes) {
+            newest.memory_bytes
+        } else {
+            None
+        };
         Ok(Description {
             memory_bytes: reached(Cause::MemoryLimit)
                 .filter_map(|it| it.second_memory_bytes.or(it.memory_bytes))
@@ -98,7 +102,7 @@ impl Job {
                 .filter_map(|it| it.time_limit)
                 .max()
                 .or(newest.time_limit),
-            cpus: newest.cpus.filter(|_| parts.iter().all(|it| it.cpus == newest.cpus)),
+            cpus: if parts.iter().all(|it| it.cpus == newest.cpus) { newest.cpus } else { None },
             ..newest.clone()
         })
     }
@@ -190,11 +194,14 @@ impl Description {
             resources: job.resources.clone(),
             has_checkpoints: options.checkpoint.is_some(),
             retries: job.retries,
-            array: Some(job.array).filter(|_| {
-                matches!(job.runtime, Runtime::Command { .. })
-                    && job.lines.is_none()
-                    && job.retry.is_none()
-            }),
+            array: if matches!(job.runtime, Runtime::Command { .. })
+                && job.lines.is_none()
+                && job.retry.is_none()
+            {
+                Some(job.array)
+            } else {
+                None
+            },
         }
     }
 }

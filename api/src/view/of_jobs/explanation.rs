@@ -229,7 +229,7 @@ impl Job {
     /// Replaces the UUID of an awaited job by the name of its whole.
     fn with_job_name(&self, reason: &ReportedReason) -> ReportedReason {
         let names_job = matches!(reason.reason, wire::Reason::After | wire::Reason::Stopping);
-        let awaited = reason.text.parse().ok().filter(|_| names_job);
+        let awaited = if names_job { reason.text.parse().ok() } else { None };
         let whole = awaited.and_then(|job| self.cluster.job_with_id(job).whole_job().ok());
         ReportedReason {
             text: whole.map_or_else(|| reason.text.clone(), |it| it.label()),

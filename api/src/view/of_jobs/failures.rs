@@ -116,7 +116,11 @@ impl Job {
                 sampled: read.len() as u64,
                 messages: messages(&read),
                 debug: None,
-                worker: usual_worker(&read).filter(|_| worker_count > 1).map(|it| roster.name(it)),
+                worker: if worker_count > 1 {
+                    usual_worker(&read).map(|it| roster.name(it))
+                } else {
+                    None
+                },
             });
         }
         for message in groups.iter_mut().flat_map(|it| &mut it.messages).take(LINES) {
@@ -191,7 +195,8 @@ pub fn error_in(text: &str) -> String {
         !is_trace && ["error", "exception", "panicked"].iter().any(|it| lower.contains(it))
     };
     let last = lines.last().copied().unwrap_or_default();
-    match lines.iter().rposition(names_error).filter(|_| is_closing(&last)) {
+    let error_line = if is_closing(&last) { lines.iter().rposition(names_error) } else { None };
+    match error_line {
         Some(at) if lines[at].ends_with(':') => lines[at..=at + 1].join(" "),
         Some(at) => lines[at].to_owned(),
         None => last.to_owned(),

@@ -49,7 +49,9 @@ impl Job {
             }
         }
         let mut open = Vec::from_iter(jobs.values().flat_map(|it| it.0.keys().copied()));
-        while let Some(job) = open.pop().filter(|_| jobs.len() < JOBS) {
+        while jobs.len() < JOBS
+            && let Some(job) = open.pop()
+        {
             match (!jobs.contains_key(&job)).then(|| client.whole(job)) {
                 None => {}
                 Some(Err(error)) if error.is_of_missing_job() => {}

@@ -290,9 +290,11 @@ impl Cluster {
         let mut before = Some(LogIndex(0));
         // One job more than the limit shows that the list is cut.
         let page_size = if is_all { limit.saturating_add(1).min(PAGE) } else { PAGE };
-        while let Some(index) = before.filter(|_| jobs.len() <= limit) {
+        while jobs.len() <= limit
+            && let Some(index) = before
+        {
             let page = self.client().jobs(index, page_size as u32)?;
-            before = page.next.filter(|_| !page.items.is_empty());
+            before = if page.items.is_empty() { None } else { page.next };
             jobs.extend(page.items.into_iter().filter(|it| is_all || !it.state.is_final()));
         }
         let is_cut = jobs.len() > limit;

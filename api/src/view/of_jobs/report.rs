@@ -191,7 +191,9 @@ impl Scan {
         }
         self.counted.optimize();
         let is_through = byte_count < STEP_BYTES || self.counted.len() == before;
-        self.visited.extend(stripes.iter().filter(|_| is_through));
+        if is_through {
+            self.visited.extend(stripes.iter());
+        }
         self.is_complete = is_through && is_last;
         if self.is_complete {
             self.visited.clear();
@@ -263,7 +265,10 @@ impl Scan {
     fn busy_time(&self, status: &JobStatus) -> Option<Duration> {
         let others = status.cancelled + status.lost_attempts + status.crashed_attempts;
         let is_covered = others == 0 && self.description.retries == 0 && !self.whole.has_retries();
-        let span_us = self.tally.span_us().filter(|_| self.is_complete && is_covered)?;
+        if !self.is_complete || !is_covered {
+            return None;
+        }
+        let span_us = self.tally.span_us()?;
         let now_us = if status.state.is_final() { 0 } else { time_of_day().as_micros() };
         Some(Duration::from_micros(span_us.end.max(now_us) - span_us.start))
     }

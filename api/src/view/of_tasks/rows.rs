@@ -74,7 +74,7 @@ impl Job {
         let (client, (full, _)) = (self.client(), self.client().describe_fully(self.id)?);
         let options = full.options();
         let job = client.whole_description(full.description)?;
-        let lines = job.lines.filter(|_| matches!(job.runtime, Runtime::Command { .. }));
+        let lines = if matches!(job.runtime, Runtime::Command { .. }) { job.lines } else { None };
         let files =
             |Lines { offsets, text, .. }| [offsets, text].map(|file| Blocks { file, last: None });
         Ok(Rows {

@@ -73,7 +73,8 @@ impl Job {
         {
             let state = TaskState::of(run.state);
             let has_ended = matches!(state, TaskState::Done | TaskState::Failed);
-            let entry = take(&mut entries, task, |it| it.task_index)?.filter(|_| has_ended);
+            let entry = take(&mut entries, task, |it| it.task_index)?;
+            let entry = if has_ended { entry } else { None };
             let outputs =
                 take(&mut logs, task, |it| it.task_index)?.map(|it| it.outputs).unwrap_or_default();
             let printed = match outputs.iter().find(|it| it.kind == OutputKind::Stdout) {

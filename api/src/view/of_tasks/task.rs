@@ -129,7 +129,11 @@ impl Job {
                 wall: Duration::from_micros(it.wall_us),
                 cpu: Duration::from_micros(it.cpu_us),
                 peak_memory_bytes: it.peak_memory_bytes,
-                memory_limit_bytes: limit(it.attempt).filter(|_| it.attempt != REUSED_ATTEMPT),
+                memory_limit_bytes: if it.attempt != REUSED_ATTEMPT {
+                    limit(it.attempt)
+                } else {
+                    None
+                },
             })
         };
         let attempts = client.other_attempts(part, one(position))?.into_iter().map(|it| Attempt {

@@ -98,7 +98,8 @@ impl Screen {
     }
 
     pub(super) fn open(&mut self) {
-        if let Some(job) = self.overview.jobs.get(self.position()).filter(|_| self.opened.is_none())
+        if self.opened.is_none()
+            && let Some(job) = self.overview.jobs.get(self.position())
         {
             (self.opened, self.scrolled) = (Some((job.job, "reading…".into())), 0);
         }

@@ -299,7 +299,9 @@ impl Pieces<'_> {
 
 impl Drop for Pieces<'_> {
     fn drop(&mut self) {
-        if let Some((get, _)) = self.under_way.filter(|_| !self.has_ended) {
+        if !self.has_ended
+            && let Some((get, _)) = self.under_way
+        {
             // Ignore the error: a stopped client has no transfers.
             let _ = self.client.service.tell(Command::Abandon(get));
         }

@@ -286,7 +286,8 @@ impl Walk<'_> {
         let is_above = links.chain([&at.real]).any(|link| link.starts_with(&real));
         let inside = |root: &Root| Some(root.inside.join(real.strip_prefix(&root.real).ok()?));
         let inside = self.roots.iter().rev().find_map(inside);
-        if let Some(inside) = inside.filter(|_| is_above || self.options.links != Links::FollowAll)
+        if (is_above || self.options.links != Links::FollowAll)
+            && let Some(inside) = inside
         {
             if is_above {
                 self.note(&at, "stays a link: it leads in a circle");

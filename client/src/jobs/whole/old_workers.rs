@@ -63,7 +63,9 @@ impl Client {
     ) -> Result<Option<(JobId, Doubt)>, ClientError> {
         let mut open = self.sources(whole)?;
         let mut seen = BTreeSet::new();
-        while let Some(job) = open.pop().filter(|_| seen.len() < SOURCES) {
+        while seen.len() < SOURCES
+            && let Some(job) = open.pop()
+        {
             if !seen.insert(job) {
                 continue;
             }

@@ -31,7 +31,7 @@ impl BlockStore for Memory {
 
     fn read(&mut self, block: BlockId) -> Result<Option<Vec<u8>>, ()> {
         self.wait_count += usize::from(!self.announced.remove(&block));
-        Ok(self.blocks.get(&block).filter(|_| self.unreadable != Some(block)).cloned())
+        Ok(if self.unreadable != Some(block) { self.blocks.get(&block).cloned() } else { None })
     }
 
     fn count(&mut self, blocks: &[SourceBlock]) -> Result<Vec<Replicas>, ()> {

@@ -56,7 +56,10 @@ impl Exchange {
         let layout = Record::first(&record).map_err(|_| wrong)?.layout();
         let is_large = layout.message_type == ReuseSubmit::TYPE;
         let limit = if is_large { ReuseSubmit::BYTES } else { limits::QUESTION_BYTES };
-        let (rule, reply_type) = layout.answer.filter(|_| record.len() <= limit).ok_or(wrong)?;
+        let (rule, reply_type) = match layout.answer {
+            Some(answer) if record.len() <= limit => answer,
+            _ => return Err(wrong),
+        };
         Ok(Exchange {
             record,
             message_type: layout.message_type,

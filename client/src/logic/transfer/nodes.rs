@@ -466,7 +466,7 @@ impl Nodes {
         self.last_request += 1;
         let request = RequestId(self.last_request);
         // Requests without content stay on the main link, so a side link without bytes is unused.
-        let side = state.least_busy_link(now).0.filter(|_| bytes > 0);
+        let side = if bytes > 0 { state.least_busy_link(now).0 } else { None };
         if let Some(link) = side {
             state.sides.book(link, bytes);
         }

@@ -46,7 +46,7 @@ impl Transfer {
         fetch.length = referral.block_length.min(proto::limits::BLOCK_BYTES as u64);
         let is_usable = self.view.address(holder).is_none()
             && self.nodes.get(holder).is_none_or(|it| !it.is_down(now));
-        let address = std::str::from_utf8(address).ok().filter(|_| is_usable);
+        let address = if is_usable { std::str::from_utf8(address).ok() } else { None };
         match address.and_then(|address| self.nodes.reach(now, holder, address)) {
             Some(state) => {
                 let timeout =

@@ -135,7 +135,10 @@ impl Followed {
             |start: u64| !self.in_order || open.as_ref().is_none_or(|it| start < it.start);
         let found = self.found.first_key_value().filter(|(start, _)| is_next(**start));
         let Some((&start, &(end, segment))) = found else {
-            let Some(open) = open.filter(|_| self.has_ended) else { return Ok(None) };
+            if !self.has_ended {
+                return Ok(None);
+            }
+            let Some(open) = open else { return Ok(None) };
             let tasks = open.start..open.end.min(self.latest_end(open.start));
             self.open.remove(tasks.clone());
             return Ok(Some(Arrival { job, tasks, outputs: Vec::new(), notices: BTreeMap::new() }));

@@ -122,9 +122,11 @@ impl ResultTree {
         let block = block_of(bytes);
         self.blocks.entry(block).or_insert_with(|| {
             self.held_bytes += bytes.len();
-            match task.filter(|_| self.held_bytes > HELD_BYTES) {
-                Some(task) => Block::OfTask { task, length: bytes.len() },
-                None => Block::Held(bytes[..].into()),
+            match task {
+                Some(task) if self.held_bytes > HELD_BYTES => {
+                    Block::OfTask { task, length: bytes.len() }
+                }
+                _ => Block::Held(bytes[..].into()),
             }
         });
         // A file of one block has the UUID of that block.

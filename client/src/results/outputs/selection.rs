@@ -77,7 +77,7 @@ impl Selection {
     /// Returns the path of what was selected, if `folder` has the outputs.
     #[must_use]
     pub fn path_in(&self, folder: &Path) -> PathBuf {
-        let file = self.outputs.first().filter(|_| self.is_file);
+        let file = if self.is_file { self.outputs.first() } else { None };
         file.map_or_else(|| folder.to_owned(), |it| folder.join(OsStr::from_bytes(&it.name)))
     }
 

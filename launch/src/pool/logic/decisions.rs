@@ -242,8 +242,11 @@ impl Pool {
         for (token, it) in &mut self.allocations {
             it.is_in_roster = self.roster.contains(token);
             it.joined_at = it.joined_at.or(it.is_in_roster.then_some(now));
-            it.left_at =
-                it.joined_at.filter(|_| !it.is_in_roster).map(|_| it.left_at.unwrap_or(now));
+            it.left_at = if it.joined_at.is_some() && !it.is_in_roster {
+                Some(it.left_at.unwrap_or(now))
+            } else {
+                None
+            };
         }
     }
 

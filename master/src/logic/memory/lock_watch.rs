@@ -49,7 +49,7 @@ impl LockWatch {
         term: Option<Term>,
         locks: &Locks,
     ) -> Vec<(Vec<u8>, LogIndex)> {
-        self.follow(term.filter(|_| locks.claim_count() > 0));
+        self.follow(if locks.claim_count() > 0 { term } else { None });
         let mut expired = Vec::new();
         if self.term.is_none() || self.next_check.is_some_and(|due| now < due) {
             return expired;

@@ -185,7 +185,7 @@ impl Members {
 
     /// Opens missing links and closes those that lead to no member.
     fn relink(&mut self, effects: &mut Vec<Effect>) {
-        let searched = self.configured.iter().filter(|_| self.is_searching);
+        let searched = if self.is_searching { &self.configured[..] } else { &[] };
         let wanted = self.addresses.values().chain(searched).filter(|it| **it != self.own_address);
         let wanted: Vec<String> = wanted.cloned().collect();
         let count = self.others.len();
@@ -244,7 +244,10 @@ impl Members {
         let from = MemberId(message.from_member);
         let format = message.format;
         let is_meant = message.to_member == self.own.0 || self.addresses.contains_key(&from);
-        let Some(address) = self.inbound.get(&peer).filter(|_| is_meant) else { return false };
+        if !is_meant {
+            return false;
+        }
+        let Some(address) = self.inbound.get(&peer) else { return false };
         if let Some(known) = self.introductions.get_mut(&from).filter(|it| it.address == *address) {
             known.format = format;
             return false;

@@ -105,6 +105,6 @@ impl OpenQueries {
 
     pub(crate) fn of_job(&self, job: JobId) -> impl Iterator<Item = Key> {
         let from = self.by_job.range((job, None)..);
-        from.map_while(move |(other, key)| key.filter(|_| *other == job))
+        from.map_while(move |(other, key)| if *other == job { *key } else { None })
     }
 }

@@ -625,8 +625,10 @@ impl Cluster {
     }
 
     fn cancel(&mut self, id: JobId, index: LogIndex, log_time_us: u64) -> Output {
-        let is_internal = self.is_internal(id);
-        let Some(job) = self.jobs.get_mut(&id).filter(|_| !is_internal) else {
+        if self.is_internal(id) {
+            return self.no_job(id);
+        }
+        let Some(job) = self.jobs.get_mut(&id) else {
             return self.no_job(id);
         };
         if !job.state.is_final() {

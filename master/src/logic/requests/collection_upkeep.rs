@@ -117,7 +117,7 @@ impl Master {
 
     fn next_check_us(&self) -> Option<u64> {
         let Cluster { losses, collections, .. } = self.cluster();
-        losses.check_due_us().filter(|_| collections.task.is_none())
+        if collections.task.is_none() { losses.check_due_us() } else { None }
     }
 
     /// Returns the next round to propose, and the log time at which it is due.

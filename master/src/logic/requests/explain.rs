@@ -127,7 +127,7 @@ fn explain_unfinished(
     let ready = job.added.ungranted.as_ref().map(|it| &it.ready);
     let ready = ready.and_then(|set| counted(Reason::NotGranted, asked, |tasks| set.count(tasks)));
     reasons.extend(ready.map(|it| TaskReason { number: it.first_task, ..it }));
-    let later = later.filter(|_| !job.is_waiting);
+    let later = if job.is_waiting { None } else { later };
     reasons.extend(later.map(|later| TaskReason { number: job.next_grant, ..later }));
     reasons.extend(explain_attempts(job, asked));
 }

@@ -48,7 +48,9 @@ impl Master {
         }
         let members = self.member.members();
         let learner = members.iter().find(|(_, info)| !info.voter).map(|(id, _)| *id);
-        let change = match learner.filter(|_| members.get(&member).is_some_and(|it| it.voter)) {
+        let successor =
+            if members.get(&member).is_some_and(|it| it.voter) { learner } else { None };
+        let change = match successor {
             Some(learner) => MemberChange::Promote { voters: vec![learner], removed: vec![member] },
             None if members.len() == 1 && members.contains_key(&member) => {
                 let text = "this is the last master: first start the one that replaces it";

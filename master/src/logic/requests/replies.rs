@@ -415,7 +415,7 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) {
         let Output::Refused { code, text } = refusal else { return };
-        let leader = self.member.leader().filter(|_| *code == ErrorCode::NotLeader);
+        let leader = if *code == ErrorCode::NotLeader { self.member.leader() } else { None };
         let instead = leader.and_then(|leader| self.members.address_of(leader)).unwrap_or_default();
         let error = ErrorReply {
             code: code.to_wire(),

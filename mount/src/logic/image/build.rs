@@ -131,7 +131,10 @@ fn find<'n, 's>(
 /// Converts a metadata offset or size to `u32`. Fails above [`METADATA_BYTES`].
 fn narrow(value: u64) -> Result<u32, ImageError> {
     let is_fine = value <= METADATA_BYTES;
-    u32::try_from(value).ok().filter(|_| is_fine).ok_or(ImageError::TooMuchMetadata)
+    match u32::try_from(value) {
+        Ok(value) if is_fine => Ok(value),
+        _ => Err(ImageError::TooMuchMetadata),
+    }
 }
 
 struct Writer<'a> {

@@ -143,7 +143,10 @@ impl Sessions {
 
     /// Asks the masters on this node's links for changes. Clients keep no list.
     pub(super) fn pull(&mut self, now: Instant) {
-        let Some(guard) = self.guard.as_mut().filter(|_| self.identity.role != Role::Client) else {
+        if self.identity.role == Role::Client {
+            return;
+        }
+        let Some(guard) = self.guard.as_mut() else {
             return;
         };
         guard.pull_due = Some(now + paced(PULL_INTERVAL, guard.worker_count, PULLS_PER_S));
@@ -163,7 +166,10 @@ impl Sessions {
     /// Makes a worker ask a master about an unknown key. Its list lacks the keys of other workers,
     /// which connect to it only for blocks.
     pub fn look_up(&mut self, now: Instant, key: PublicKey) {
-        let Some(guard) = self.guard.as_mut().filter(|_| self.identity.role == Role::Worker) else {
+        if self.identity.role != Role::Worker {
+            return;
+        }
+        let Some(guard) = self.guard.as_mut() else {
             return;
         };
         guard.looked_up.retain(|_, until| now < *until);
@@ -212,7 +218,10 @@ impl Sessions {
         let after = LogIndex(pull.after_index);
         let key = PublicKey(pull.public_key);
         let is_served = self.identity.role == Role::Master && from.role != Role::Client;
-        let Some(list) = self.access().filter(|_| is_served) else { return Ok(()) };
+        if !is_served {
+            return Ok(());
+        }
+        let Some(list) = self.access() else { return Ok(()) };
         if key != PublicKey::default() {
             let permit = Some(list.permit(key)).filter(|it| it.role.tier() == Role::Worker);
             let item = permit.unwrap_or(Permit::new(key, KeyRole::Unknown)).to_wire();

@@ -121,9 +121,9 @@ impl History {
                 }
                 kind::TASK | kind::MORE if !is_alive => {
                     let tasks = self.open_jobs.entry(job).or_default();
-                    match tasks.last_mut().filter(|_| kind == kind::MORE) {
-                        Some(keys) => keys.push(key),
-                        None => tasks.push(vec![key]),
+                    match tasks.last_mut() {
+                        Some(keys) if kind == kind::MORE => keys.push(key),
+                        _ => tasks.push(vec![key]),
                     }
                 }
                 kind::DONE if is_trusted => {

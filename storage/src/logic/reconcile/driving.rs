@@ -49,7 +49,8 @@ impl Reconcile {
 
     /// Returns when [`Reconcile::tick`] next has work to do.
     pub(in crate::logic) fn next_deadline(&self) -> Option<Instant> {
-        let pass = self.next_pass.filter(|_| self.pass.is_none() && self.barrier.is_empty());
+        let pass =
+            if self.pass.is_none() && self.barrier.is_empty() { self.next_pass } else { None };
         let peers = self.peers.next_deadline(self.throttle.ready_at());
         [pass, peers, self.next_drop_at()].into_iter().flatten().min()
     }

@@ -147,7 +147,8 @@ impl Recipient {
         let sending = self.sending.values().map(|sending| sending.deadline).min();
         let later = self.later.first().map(|(due, _)| *due);
         let asks = self.takes_offers().then_some(self.not_before);
-        let sends = sends_at.filter(|_| self.takes_blocks()).map(|at| at.max(self.not_before));
+        let sends =
+            if self.takes_blocks() { sends_at.map(|at| at.max(self.not_before)) } else { None };
         [offered, sending, later, asks, sends].into_iter().flatten().min()
     }
 }

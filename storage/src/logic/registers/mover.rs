@@ -141,7 +141,7 @@ impl Mover {
         self.finished.retain(|&part, finished| parts.active(part) == Some(finished.from));
         for part in parts.all() {
             let Some(active) = parts.active(part) else { return };
-            let rank = parts.rank(newest, part).filter(|_| active < newest);
+            let rank = if active < newest { parts.rank(newest, part) } else { None };
             let moving = self.moves.get(&part).map(|it| it.from == active && it.to == newest);
             if moving == Some(false) || rank.is_none() {
                 self.drop_move(part);
@@ -190,7 +190,7 @@ impl Mover {
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let moves = self.moves.values().map(|it| it.again.min(it.give_up));
         let has_space = self.moves.len() < MOVES_AT_ONCE;
-        let waiting = self.waiting.values().filter(|_| has_space).map(|due| due.at);
+        let waiting = if has_space { self.waiting.values().map(|due| due.at).min() } else { None };
         let tell = (!self.finished.is_empty()).then_some(self.tell_again);
         moves.chain(waiting).chain(tell).min()
     }

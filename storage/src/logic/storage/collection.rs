@@ -53,7 +53,10 @@ impl Storage {
         requester: Requester,
         page: BlockId,
     ) -> Option<Vec<u8>> {
-        let content = self.collection.held_page(page).filter(|_| requester.is_storage)?;
+        if !requester.is_storage {
+            return None;
+        }
+        let content = self.collection.held_page(page)?;
         let reply = BlockContent {
             envelope: envelope(requester),
             block_uuid: page.to_wire(),

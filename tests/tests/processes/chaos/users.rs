@@ -134,7 +134,9 @@ impl Users {
         let (token, begin) = (lock.token(), self.clock.now());
         std::thread::sleep(Duration::from_millis(100).to_std());
         let end = self.clock.now();
-        if let Some(token) = token.filter(|_| lock.token() == token) {
+        if lock.token() == token
+            && let Some(token) = token
+        {
             locked(&self.turns).push(Turn { begin, end, token });
         }
     }

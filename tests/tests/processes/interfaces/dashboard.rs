@@ -22,17 +22,19 @@ fn every_route_needs_a_login_and_every_change_a_right() {
     let unused_link = dashboard.link_secret();
     let (document, mut change_count) = (dashboard.send("GET /openapi.json", &[], "").json(), 0);
     for (path, methods) in document["paths"].as_object().unwrap() {
-        for method in methods.as_object().unwrap().keys().filter(|_| path != "/api/v1/login") {
-            let line = format!("{} {}", method.to_uppercase(), path.replace(['{', '}'], ""));
-            assert_eq!(dashboard.send(&line, &[], "").code(), "401 no_login", "{line}");
-            for wrong in ["", "00", &ended, &unused_link] {
-                let refused =
-                    dashboard.send(&line, &[("Authorization", &format!("Bearer {wrong}"))], "");
-                assert_eq!(refused.code(), "401 no_login", "{line}");
-            }
-            if method != "get" && !["/api/v1/logout", "/api/v1/tickets"].contains(&&**path) {
-                assert_eq!(dashboard.ask(&line, "").code(), "403 not_allowed", "{line}");
-                change_count += 1;
+        if path != "/api/v1/login" {
+            for method in methods.as_object().unwrap().keys() {
+                let line = format!("{} {}", method.to_uppercase(), path.replace(['{', '}'], ""));
+                assert_eq!(dashboard.send(&line, &[], "").code(), "401 no_login", "{line}");
+                for wrong in ["", "00", &ended, &unused_link] {
+                    let refused =
+                        dashboard.send(&line, &[("Authorization", &format!("Bearer {wrong}"))], "");
+                    assert_eq!(refused.code(), "401 no_login", "{line}");
+                }
+                if method != "get" && !["/api/v1/logout", "/api/v1/tickets"].contains(&&**path) {
+                    assert_eq!(dashboard.ask(&line, "").code(), "403 not_allowed", "{line}");
+                    change_count += 1;
+                }
             }
         }
     }

@@ -150,7 +150,7 @@ impl Life {
     pub(super) fn restart(&mut self) {
         let others = ["master-1", "balancer-1", "worker-1"].map(String::from);
         self.ok("remuda ring sweep");
-        for node in self.storage_nodes().iter().chain(&others).filter(|_| self.rng.bool()) {
+        for node in self.storage_nodes().iter().chain(&others).filter(|_node| self.rng.bool()) {
             self.lab.site.stop(node, Signal::KILL);
             self.lab.site.restart(node);
         }

@@ -12,7 +12,7 @@ fn why(
     task: Option<u64>,
     first: Option<RunningStage>,
 ) -> Vec<(Reason, u64, u64, u64)> {
-    let stage = |_: JobId, task: TaskIndex| first.filter(|_| task.0 == 0);
+    let stage = |_: JobId, task: TaskIndex| if task.0 == 0 { first } else { None };
     let reasons = fixture.worker.explain_tasks(JOB, task.map(TaskIndex), &stage);
     assert!(reasons.iter().all(|it| it.subject == NodeId(0xa)), "it speaks of itself: {reasons:?}");
     let shown = |it: TaskReason| (it.reason, it.first_task, it.task_count, it.number);

@@ -218,8 +218,10 @@ impl Interpreter {
 
     /// If a file is changed that calls of the batch share, returns the last call that has found it unchanged.
     pub(super) fn last_sound_call(&self) -> Option<TaskIndex> {
-        let changed =
-            |file: &ProvidedFile| file.shared_since.filter(|_| file.prepared.has_changed());
+        let changed = |file: &ProvidedFile| match file.shared_since {
+            Some(since) if file.prepared.has_changed() => Some(since),
+            _ => None,
+        };
         self.files.iter().filter_map(changed).min()
     }
 
@@ -367,7 +369,7 @@ impl Interpreter {
         wake: &OwnedFd,
     ) -> Result<(), RunError> {
         self.is_open = false;
-        if let Some(process) = self.process.as_ref().filter(|_| prints_stack) {
+        if prints_stack && let Some(process) = self.process.as_ref() {
             // The process may have exited already.
             let _ = process.signal(Signal::TERM);
             self.await_exit(context, GRACE, wake)?;

@@ -565,9 +565,9 @@ impl<'a> Run<'a> {
             }
             let file = unchanged.map_or_else(|| run.provide(interpreter, pointer), Ok)?;
             let path = file.path.clone();
-            match interpreter.loaded.as_mut().filter(|_| run.is_preparing) {
-                Some(loaded) => loaded.files.push(file),
-                None => interpreter.files.push(ProvidedFile { shared_since, ..file }),
+            match interpreter.loaded.as_mut() {
+                Some(loaded) if run.is_preparing => loaded.files.push(file),
+                _ => interpreter.files.push(ProvidedFile { shared_since, ..file }),
             }
             Ok(path.into_os_string().into_vec())
         })

@@ -199,7 +199,8 @@ impl Resumed {
         let is_empty = |entry: &Entry| matches!(&entry.node, Node::Folder(folder) if folder.entries().is_empty());
         let before = before.filter(|entry| !is_empty(entry));
         let is_unasked = before.is_some() && !self.skips_last_save;
-        let root = match before.filter(|_| self.skips_last_save).map(|entry| entry.node) {
+        let kept = if self.skips_last_save { before } else { None };
+        let root = match kept.map(|entry| entry.node) {
             Some(Node::Tree { tree, .. }) => client.read_tree(tree)?,
             Some(Node::Folder(folder)) => folder,
             _ => Folder::new(entries)?,

@@ -133,7 +133,7 @@ impl Saver {
             listener,
             news,
             task: state,
-            warn_at: end.filter(|_| end != context.leaves_at),
+            warn_at: if end != context.leaves_at { end } else { None },
             request_due: must_ask.then(|| clock.now() + interval.times(2)),
             report: SaveReport::default(),
         })

@@ -216,7 +216,7 @@ impl WatchedEntry {
             return Ok(true);
         }
         let is_in_order = self.is_same(&found)? && self.lists_only(wanted)?;
-        self.settled = changed.settled(now).filter(|_| is_in_order);
+        self.settled = if is_in_order { changed.settled(now) } else { None };
         Ok(is_in_order)
     }
 

@@ -328,7 +328,8 @@ impl TaskFolder {
     /// Cleans up after the outputs were collected. Returns the folder if it is like a new one, and
     /// otherwise removes it. `change` is `None` if a process or a mount of the task may remain.
     pub(crate) fn clear(mut self, change: Option<FolderChange>) -> io::Result<Option<TaskFolder>> {
-        let is_clean = match change.filter(|_| !self.has_given_stream && !self.has_checkpoints) {
+        let change = if !self.has_given_stream && !self.has_checkpoints { change } else { None };
+        let is_clean = match change {
             Some(FolderChange::Changed) => {
                 self.untouched.restore(&self.path, &self.temporary).unwrap_or(false)
             }

@@ -87,7 +87,8 @@ impl InputSearch<'_> {
             return Ok(Some(input_at(&input.name, only.path())));
         }
         let file_name = Path::new(OsStr::from_bytes(path)).file_name();
-        let Some(file_name) = file_name.filter(|_| view.spec.options.fills_inputs) else {
+        let file_name = if view.spec.options.fills_inputs { file_name } else { None };
+        let Some(file_name) = file_name else {
             let found = view.entry(input, path, destination, cancel)?;
             return Ok(Some(input_at(&input.name, found)));
         };

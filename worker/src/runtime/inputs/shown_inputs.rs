@@ -62,7 +62,8 @@ impl ShownInputs {
             let inside = path.strip_prefix(&self.scratch).unwrap_or(&path);
             // With `link-inputs` a link stands for the file, and no task can write through it.
             let is_file = FileType::from_raw_mode(found.st_mode) == FileType::RegularFile;
-            let content = contents.get(inside.as_os_str().as_bytes()).copied().filter(|_| is_file);
+            let content =
+                if is_file { contents.get(inside.as_os_str().as_bytes()).copied() } else { None };
             states.push(EntryState {
                 path,
                 inode: found.st_ino,

@@ -73,9 +73,8 @@ impl Mirror {
             opened => opened.map(|_| true)?,
         };
         let input = view.spec.description.inputs.iter().find(|input| input.name == WORKDIR_INPUT);
-        let Some(&InputSource::Tree { tree, .. }) =
-            input.filter(|_| has_start).map(|input| &input.source)
-        else {
+        let tree = if has_start { input.map(|input| &input.source) } else { None };
+        let Some(&InputSource::Tree { tree, .. }) = tree else {
             return Err(RunError::Task(
                 Cause::InputFailed,
                 "the job lacks the folder in which its tasks start".into(),

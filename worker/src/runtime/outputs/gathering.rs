@@ -258,7 +258,7 @@ impl<'a> Gathering<'a> {
                 Ok(listed) => break listed,
             }
         };
-        let mut unmatched = Vec::from_iter(listing.unmatched().filter(|_| is_done));
+        let mut unmatched = if is_done { Vec::from_iter(listing.unmatched()) } else { Vec::new() };
         if let Some(step) = &sources.step {
             for position in std::mem::take(&mut unmatched) {
                 if step.runs() && !step.rules.optional_outputs.contains(&sources.given[position]) {
@@ -341,7 +341,7 @@ impl<'a> Gathering<'a> {
             Kind::Folder => (OutputKind::Folder, OutputContent::Packed(Vec::new())),
             Kind::File(root, path) => {
                 let root = &listing.roots[root];
-                let owner = self.user.filter(|_| !root.is_input);
+                let owner = if root.is_input { None } else { self.user };
                 let is_private = self.private != Private::Nothing && root.path == scratch;
                 let is_shared = self.is_in_place && root.path != scratch && !root.is_input;
                 let root = root.open.clone();
@@ -400,7 +400,8 @@ impl<'a> Gathering<'a> {
                 reasons.retain(|reason| folder.append_to_stderr(reason).is_err());
                 unwritten = reasons;
             }
-            if let Some(passed) = self.passed_streams.filter(|_| !is_cut)
+            if !is_cut
+                && let Some(passed) = self.passed_streams
                 && let path = folder.path().join(OsStr::from_bytes(name))
                 && let Some(output) = passed.pass(&path, kind, self.delivery.attempt)
             {

@@ -364,7 +364,8 @@ impl<'a> Listing<'a> {
                 kept_above,
                 links: visit.links.clone(),
             };
-            let mounted = self.step_inputs.source_of_mount(part).filter(|_| visit.path.is_empty());
+            let mounted =
+                if visit.path.is_empty() { self.step_inputs.source_of_mount(part) } else { None };
             let added = match mounted.map(Path::to_owned) {
                 Some(originals) => self.add_input(&originals, part, inner, open),
                 None => self.add(folder.as_fd(), part, inner, open),
@@ -489,7 +490,7 @@ impl<'a> Listing<'a> {
             return Ok(false);
         };
         // An input may be a single file.
-        let base = own.parent().filter(|_| is_input).unwrap_or(&own);
+        let base = if is_input { own.parent().unwrap_or(&own) } else { &own };
         let root = self.root(base, is_input)?;
         let path = target.strip_prefix(base).unwrap_or(&target).as_os_str().as_bytes().to_vec();
         let cut = path.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1);

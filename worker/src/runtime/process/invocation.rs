@@ -173,13 +173,13 @@ impl Invocation<'_> {
         let devices = self.task.devices.iter().map(|(name, value)| (name.into(), value.into()));
         let jobs = jobs.chain(self.folder.secrets.variables());
         let of_transfer =
-            self.context.for_transfers.iter().filter(|_| self.task.spec.options.is_transfer);
+            if self.task.spec.options.is_transfer { &self.context.for_transfers[..] } else { &[] };
         // Reuse in a flow compares neither the place of a row, nor its unused columns.
         let is_hidden = |name: &OsString| {
             self.step_arguments.is_some() && (name == "REMUDA_INDEX" || name == "REMUDA_LINE")
         };
         own.chain(jobs)
-            .chain(of_transfer.cloned())
+            .chain(of_transfer.iter().cloned())
             .chain(devices)
             .chain(remudas)
             .chain(line)
@@ -266,7 +266,9 @@ pub(crate) fn shared_environment(
     context: &RuntimeContext,
     software: Option<&Software>,
 ) -> BTreeMap<OsString, OsString> {
-    if let Some(attachment) = context.attachment.as_ref().filter(|_| software.is_none()) {
+    if software.is_none()
+        && let Some(attachment) = context.attachment.as_ref()
+    {
         let mut variables = attachment.variables.clone();
         variables.insert("REMUDA_PROGRESS".into(), progress(folder).into());
         return variables;

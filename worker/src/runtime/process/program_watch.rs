@@ -22,7 +22,10 @@ impl ProgramWatch {
             &spec.description.runtime,
             Runtime::Command { program: Program::Path(it), .. } if it.starts_with(IN_START_FOLDER)
         );
-        let Some(wanted) = wanted.filter(|_| is_shared) else { return false };
+        if !is_shared {
+            return false;
+        }
+        let Some(wanted) = wanted else { return false };
         let now = rustix::fs::stat(path).ok().map(|found| (spec.job, Stamp::of(&found)));
         if now.is_none() || now != self.looked_at {
             let found = client::named_files::program_in_place(

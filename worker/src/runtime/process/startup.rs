@@ -103,7 +103,9 @@ impl Startup {
             });
             all.extend([pair(("PATH", DEFAULT_PATH)), ("HOME".into(), home.into())]);
             // The scripts of a .sif would take a default for the user's wish.
-            all.extend(DEFAULTS.map(pair).into_iter().filter(|_| !self.is_sif));
+            if !self.is_sif {
+                all.extend(DEFAULTS.map(pair));
+            }
             all.extend(self.image_variables.clone());
         }
         if self.root.conda.is_some() {

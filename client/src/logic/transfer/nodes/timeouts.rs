@@ -56,7 +56,9 @@ impl Nodes {
 
     fn get_deadline(&self, node: &Node) -> Option<Instant> {
         let since = Node::first(&node.gets)?.max(node.last_heard);
-        if let Some(timeout) = node.holder_timeout.filter(|_| !node.is_suspect) {
+        if !node.is_suspect
+            && let Some(timeout) = node.holder_timeout
+        {
             let timeout = if node.has_answered() { timeout } else { HOLDER_CONNECT_TIMEOUT };
             return Some(since + timeout + node.allowance);
         }

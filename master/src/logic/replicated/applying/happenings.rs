@@ -83,7 +83,10 @@ impl Cluster {
             self.history.add(Event { kind, ..it.named }, now_us);
         }
         for id in std::mem::take(&mut self.just_ended) {
-            let Some(job) = self.jobs.get(&id).filter(|_| self.history.has_begun()) else {
+            if !self.history.has_begun() {
+                continue;
+            }
+            let Some(job) = self.jobs.get(&id) else {
                 continue;
             };
             let done = job.done.len();
@@ -231,7 +234,10 @@ impl Cluster {
             return (old != value.as_deref())
                 .then(|| Event::new(EventKind::SettingChanged, text(setting), ""));
         }
-        let name = text(key.strip_prefix(name::PREFIX).filter(|_| old != value.as_deref())?);
+        if old == value.as_deref() {
+            return None;
+        }
+        let name = text(key.strip_prefix(name::PREFIX)?);
         let target = value.as_deref().or(old).and_then(|it| Pointer::decode(it).ok());
         let kind = if value.is_some() { EventKind::NameSet } else { EventKind::NameRemoved };
         Some(Event::new(

@@ -89,7 +89,9 @@ impl Cluster {
     /// Removes the internal job that has finished. If it produced no live set, the round backs off
     /// and retries.
     pub(crate) fn mark_task_ended(&mut self, task: JobId, log_time_us: u64) {
-        if let Some(job) = self.jobs.remove(&task).filter(|_| self.follows(Rule::TracksLosses)) {
+        if let Some(job) = self.jobs.remove(&task)
+            && self.follows(Rule::TracksLosses)
+        {
             self.losses.pause(job.submitted_us, log_time_us);
         }
         self.collections.task = None;

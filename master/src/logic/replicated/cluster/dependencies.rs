@@ -146,7 +146,9 @@ impl Cluster {
         let mut items = Vec::new();
         let mut seen = BTreeSet::new();
         let mut jobs: Vec<_> = jobs.into_iter().map(|id| (id, false)).collect();
-        while let Some((id, is_busy)) = jobs.pop().filter(|_| items.len() < LISTED) {
+        while items.len() < LISTED
+            && let Some((id, is_busy)) = jobs.pop()
+        {
             let is_busy = is_busy || self.jobs.get(&id).is_some_and(|it| it.startable_count() > 0);
             for awaited in self.awaited_by(id) {
                 let state = self.jobs.get(&awaited).map_or(JobState::Cancelled, |job| job.state);
@@ -169,7 +171,7 @@ impl Cluster {
     pub(crate) fn remove_retry(&mut self, id: JobId, job: &Job) {
         self.retries.remove(&(job.original(id), id));
         let has_shrunk = self.follows(Rule::AddsUpRetries) && !job.done.is_empty();
-        if let Some(first) = self.jobs.get_mut(&job.original(id)).filter(|_| has_shrunk) {
+        if has_shrunk && let Some(first) = self.jobs.get_mut(&job.original(id)) {
             Arc::make_mut(first).added.shrunk_index = self.applied.0;
         }
     }

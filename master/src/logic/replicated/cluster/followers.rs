@@ -110,7 +110,9 @@ impl Cluster {
         let counts_failures = after.is_any_end && parts.len() == 1;
         let mut ended = TaskSet::default();
         for (part, own) in parts.into_iter().filter_map(|it| Some((it, it.numbers()?))) {
-            for set in part.failed.values().filter(|_| counts_failures).chain([&part.done]) {
+            let failed =
+                if counts_failures { Vec::from_iter(part.failed.values()) } else { Vec::new() };
+            for set in failed.into_iter().chain([&part.done]) {
                 let runs = numbers.iter().flat_map(|run| set.runs(own.positions(run.clone())));
                 runs.flat_map(|run| own.at(run)).for_each(|run| ended.insert(run));
             }

@@ -14,8 +14,10 @@ use crate::logic::replicated::work::stops::Stop;
 impl Cluster {
     /// Records that some tasks of a job have been cancelled, by a user or by the job's end.
     pub(super) fn begin_stop(&mut self, id: JobId, index: LogIndex) {
-        let Some(job) = self.jobs.get(&id).filter(|_| self.follows(Rule::AwaitsCancelledTasks))
-        else {
+        if !self.follows(Rule::AwaitsCancelledTasks) {
+            return;
+        }
+        let Some(job) = self.jobs.get(&id) else {
             return;
         };
         let may_run = !job.shares.is_empty() && job.finished_count() < job.task_count;
@@ -62,7 +64,10 @@ impl Cluster {
     pub(crate) fn wait_for_stops(&mut self, id: JobId, index: LogIndex) {
         // A job that reuses all its tasks has ended already, and nothing would remove its wait.
         let open = self.jobs.get(&id).filter(|job| !job.state.is_final());
-        let Some(job) = open.filter(|_| !self.stops.jobs.is_empty()) else { return };
+        if self.stops.jobs.is_empty() {
+            return;
+        }
+        let Some(job) = open else { return };
         let is_in_place = is_in_place(job);
         // Folders are not compared: only workers could tell whether two paths lead to the same one.
         let matters = |stop: &Stop| {

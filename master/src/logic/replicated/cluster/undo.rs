@@ -66,12 +66,18 @@ impl Cluster {
             };
             (write.value.as_ref() != Some(pointer)).then(|| (name.to_owned(), removed))
         };
-        writes.iter().filter(|_| self.has_trash()).filter_map(displaced).collect()
+        if !self.has_trash() {
+            return Vec::new();
+        }
+        writes.iter().filter_map(displaced).collect()
     }
 
     /// Copies a job that is about to be forgotten into the trash.
     pub(crate) fn discard_job(&mut self, id: JobId, index: LogIndex, log_time_us: u64) {
-        let Some(job) = self.jobs.get(&id).filter(|_| self.has_trash()) else { return };
+        if !self.has_trash() {
+            return;
+        }
+        let Some(job) = self.jobs.get(&id) else { return };
         let mut job = Job::clone(job);
         job.segments.release_all();
         let logs = self.attempt_logs.get(&id).into_iter().flatten().map(|(key, log)| RemovedLog {
@@ -203,7 +209,9 @@ impl Cluster {
             self.checkpoints.current.entry(*key).or_insert(*saved);
         }
         // Readers must see that the results of the whole job have changed.
-        if let Some(first) = self.jobs.get_mut(&original).filter(|_| original != id) {
+        if original != id
+            && let Some(first) = self.jobs.get_mut(&original)
+        {
             Arc::make_mut(first).added.shrunk_index = self.applied.0;
         }
         let related = Vec::from_iter(self.retries_of(original).chain([original]));

@@ -145,7 +145,7 @@ impl Cluster {
             let is_input = self
                 .parts(whole)
                 .any(|(part, _)| self.expiry.inputs.sources_of(part).next().is_some());
-            self.expiry.set(whole, self.expiry_standing(whole).filter(|_| !is_input));
+            self.expiry.set(whole, if is_input { None } else { self.expiry_standing(whole) });
         }
     }
 
@@ -160,7 +160,10 @@ impl Cluster {
 
     /// Returns `None` while a part has not ended.
     fn expiry_standing(&self, first: JobId) -> Option<Standing> {
-        let job = self.jobs.get(&first).filter(|_| !self.is_internal(first))?;
+        if self.is_internal(first) {
+            return None;
+        }
+        let job = self.jobs.get(&first)?;
         let mut since_us = 0;
         let mut is_named = false;
         for (id, part) in self.parts(first) {

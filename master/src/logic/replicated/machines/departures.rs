@@ -111,7 +111,7 @@ impl Cluster {
             };
             let is_master = node.registration.role == Role::Master;
             if node.registration.incarnation == incarnation && (is_master || node.is_unresponsive) {
-                let void = key_of(&node.registration.address).filter(|_| is_master);
+                let void = if is_master { key_of(&node.registration.address) } else { None };
                 self.nodes.nodes.remove(&id);
                 self.forget_profile(id, index);
                 self.access.revoke(|key, _| Some(key) == void, (index, now_us));

@@ -85,14 +85,18 @@ impl Nodes {
     }
 
     pub(crate) fn join_group(&mut self, node: &Node) {
-        if let Some(group) = self.groups.get_mut(&node.group).filter(|_| node.slot_count() > 0) {
+        if node.slot_count() > 0
+            && let Some(group) = self.groups.get_mut(&node.group)
+        {
             group.slot_count += node.slot_count();
             group.worker_count += 1;
         }
     }
 
     pub(crate) fn leave_group(&mut self, node: &Node) {
-        if let Some(group) = self.groups.get_mut(&node.group).filter(|_| node.slot_count() > 0) {
+        if node.slot_count() > 0
+            && let Some(group) = self.groups.get_mut(&node.group)
+        {
             group.slot_count = group.slot_count.saturating_sub(node.slot_count());
             group.worker_count = group.worker_count.saturating_sub(1);
         }

@@ -39,7 +39,10 @@ impl Cluster {
         index: LogIndex,
         log_time_us: u64,
     ) -> Output {
-        let Some(job) = self.jobs.get(&id).filter(|_| !self.is_internal(id)) else {
+        if self.is_internal(id) {
+            return self.no_job(id);
+        }
+        let Some(job) = self.jobs.get(&id) else {
             return self.no_job(id);
         };
         if !matches!(change, JobChange::Priority(_) | JobChange::Forget) {
@@ -128,7 +131,8 @@ impl Cluster {
             let state = job.state;
             return Err(invalid(format!("job {id} is {state}: use `remuda retry --time-limit`")));
         }
-        let changed = with_time_limit(&job.record, limit).filter(|_| limit > Duration::ZERO);
+        let changed =
+            if limit > Duration::ZERO { with_time_limit(&job.record, limit) } else { None };
         let (record, _) =
             changed.ok_or_else(|| invalid(format!("job {id} cannot have this time limit")))?;
         Arc::make_mut(job).record = record.into();

@@ -43,7 +43,7 @@ impl Limited {
     ) -> Option<u64> {
         let is_named = *self.jobs.get(&id)?;
         let group_of = |id: &JobId| jobs.get(id)?.shares.keys().next().copied();
-        let of_others = || self.granted.iter().filter(|_| is_named).find_map(group_of);
+        let of_others = || if is_named { self.granted.iter().find_map(group_of) } else { None };
         let group = group_of(&id).or_else(of_others).unwrap_or_else(free);
         if is_named {
             self.granted.insert(id);

@@ -39,7 +39,10 @@ impl ReadJobs {
     pub(crate) fn drop_due(&mut self, log_time_us: u64) {
         for _ in 0..ENTRY_JOBS {
             let is_due = self.due_us().is_some_and(|due_us| due_us <= log_time_us);
-            let Some(&(_, first)) = self.by_age.get_min().filter(|_| is_due) else { return };
+            if !is_due {
+                return;
+            }
+            let Some(&(_, first)) = self.by_age.get_min() else { return };
             self.take_run_of(first);
         }
     }

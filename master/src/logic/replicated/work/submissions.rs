@@ -122,7 +122,7 @@ impl<'a> Submission<'a> {
             return Err(invalid("only the masters' own jobs fold segments and mark blocks".into()));
         }
         let is_stored = matches!(description.runtime, Runtime::Stored { .. });
-        if let Some(retry) = description.retry.as_ref().filter(|_| !is_stored) {
+        if !is_stored && let Some(retry) = description.retry.as_ref() {
             let retried: u64 = retry.tasks.iter().map(|run| run.end - run.start).sum();
             if retried != task_count {
                 return Err(invalid(format!(

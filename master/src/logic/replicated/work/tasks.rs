@@ -83,7 +83,9 @@ impl TaskSet {
 
     /// Removes all indices in `range`.
     pub(crate) fn remove(&mut self, range: Range<u64>) {
-        if let Some(bounds) = bounds(&range).filter(|_| self.count(&range) > 0) {
+        if let Some(bounds) = bounds(&range)
+            && self.count(&range) > 0
+        {
             Arc::make_mut(&mut self.members).remove_range(bounds);
         }
     }

@@ -21,7 +21,10 @@ pub(super) fn list(query: &DemandQuery, cluster: &Cluster, around: &QueryContext
     for (_, id) in open.by_ref().take(JOBS) {
         let job = &cluster.jobs[id];
         let unfinished = job.startable_count();
-        let Some(full) = job.description().filter(|_| unfinished > 0) else { continue };
+        if unfinished == 0 {
+            continue;
+        }
+        let Some(full) = job.description() else { continue };
         let options = full.options();
         let running = (around.running)(*id).min(unfinished);
         for (name, _) in &options.at_most {

@@ -44,7 +44,11 @@ pub(super) fn list(
             may_reuse: job.added.reused_count.is_some().into(),
             lacks_tasks: job.lacks_tasks().into(),
         });
-        let name = cluster.reuses.name_of(id).filter(|_| job.name.is_empty()).unwrap_or(&job.name);
+        let name = if job.name.is_empty() {
+            cluster.reuses.name_of(id).unwrap_or(&job.name)
+        } else {
+            &job.name
+        };
         let running = (around.running)(id);
         statuses.extend(job_status_as(name, cluster, id, job, running, around.log_time_us));
     }

@@ -35,8 +35,9 @@ pub(super) fn answer(
     let mut news_count = 0;
     for known in watched {
         let Some(news) = news(known, cluster, around) else { continue };
-        let copies = copies(known, cluster, around).filter(|_| watch.takes_copies == 1);
-        for record in copies.chain([news]) {
+        let copies =
+            if watch.takes_copies == 1 { Some(copies(known, cluster, around)) } else { None };
+        for record in copies.into_iter().flatten().chain([news]) {
             bytes += record.len();
             records.push(record);
         }

@@ -316,7 +316,7 @@ impl AppliedCluster {
     fn check_that_all_is_dispatched(&self) {
         for (&id, job) in self.cluster.jobs.iter().filter(|(_, job)| !job.state.is_final()) {
             let mut owners: BTreeMap<u64, u64> = BTreeMap::new();
-            let first = [1].into_iter().filter(|_| self.cluster.nodes.groups.is_empty());
+            let first = if self.cluster.nodes.groups.is_empty() { Some(1) } else { None };
             for group in self.cluster.nodes.groups.keys().copied().chain(first) {
                 for (first, count, _) in self.has(group, id) {
                     for task in first..first + count {

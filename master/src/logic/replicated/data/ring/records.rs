@@ -127,7 +127,7 @@ impl Rings {
             let place = self.place(node);
             let is_removable = self.may_remove(node, standing.place.store);
             let news = news_of(node, standing.place.store);
-            let removal = place.filter(|_| is_removable).and(news.removal);
+            let removal = if is_removable { place.and(news.removal) } else { None };
             nodes.push(RingNode {
                 node_uuid: node.to_wire(),
                 weight: place.map_or(0, |place| place.weight),

@@ -63,7 +63,10 @@ impl Rings {
 
     /// Returns the shards that have a majority of their replicas in `gone`, with their versions.
     fn shards_without(&self, gone: &Replicas) -> BTreeMap<u32, RingVersion> {
-        let versions = self.active_versions().into_iter().filter(|_| !gone.is_empty());
+        if gone.is_empty() {
+            return BTreeMap::new();
+        }
+        let versions = self.active_versions().into_iter();
         let rings: BTreeMap<_, _> = versions.filter_map(|it| Some((it, self.ring(it)?))).collect();
         let is_broken = |(part, version): &(u32, RingVersion)| {
             let replicas = rings.get(version).map(|ring| self.replicas(ring, Part(*part)));
