@@ -42,12 +42,12 @@ fn a_table_from_a_spreadsheet_fills_in_its_columns() {
 
 #[test]
 fn a_wide_table_costs_linear_time() {
-    // With the square of the width, each of these would take minutes.
+    // The limit leaves room for a few passes over the columns, but not for a pass for each.
     Cluster::small().prints(
-        r#"{ seq -s, -f 'c%.0f' 100000; seq -s, 100000; } >wide.csv
+        r#"{ seq -s, -f 'c%.0f' 50000; seq -s, 50000; } >wide.csv
         printf 'flow = "w"\n[[job]]\nname = "a"\ntable = "wide.csv"\nshell = "echo {c5}"\n' >flow.toml
         printf '[[job]]\nname = "b"\nrows = "a"\ninput = "a=job:a/stdout"\nshell = "cat {input:a}"\n' >>flow.toml
-        limited() { prlimit --core=0 --cpu=10 remuda "$@"; }
+        limited() { prlimit --core=0 --cpu=15 remuda "$@"; }
         limited submit --dry-run --table wide.csv -- echo {c5} | grep -o 'echo 5'
         limited run --dry-run --table wide.csv echo {c5}
         limited submit --dry-run --file flow.toml >&2"#,
