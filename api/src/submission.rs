@@ -34,7 +34,7 @@ pub(crate) use self::dependencies::Needed;
 pub use self::flow::Flow;
 pub(crate) use self::inputs::{Cell, JobInput, Origin};
 pub(crate) use self::job_plan::{PlannedLines, ProgramFrom, Work};
-pub(crate) use self::placeholders::used_columns;
+pub(crate) use self::placeholders::{braces_in, used_columns};
 pub use self::plan::CheckedCommand;
 pub(crate) use self::repair::Repair;
 pub(crate) use self::row_files::{check_local, existing, stored, stored_cell};

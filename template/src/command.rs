@@ -1,8 +1,9 @@
 //! Checks the placeholders of a command, and fills them for one task.
 
 use crate::part::Part;
+use crate::placeholders::looks_like_name;
 use crate::shell::{self, Place, Quoting};
-use crate::slot::{Slot, Slots, is_statement, is_word};
+use crate::slot::{Slot, Slots, is_statement};
 
 /// The most bytes of filled arguments. A long value at many places must not use up the memory.
 const FILLED_BYTES: usize = 256 << 20;
@@ -132,7 +133,7 @@ fn texts_of(
 pub fn step_needs_format_6(words: &[Vec<u8>]) -> bool {
     let is_name = |text: &str| {
         let is_escaped = words.iter().any(|it| contains(it, format!("\\{{{text}}}").as_bytes()));
-        (is_word(text) && !is_statement(text) || text.contains(':') && !text.contains(' '))
+        (looks_like_name(text) && !is_statement(text) || text.contains(':') && !text.contains(' '))
             && !text.ends_with(['.', '/'])
             && !is_escaped
     };

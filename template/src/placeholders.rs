@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use crate::part::Part;
 use crate::pattern::{escape, expand_braces};
 
 /// Values by the names of their placeholders.
@@ -18,10 +19,14 @@ pub fn find(text: &str) -> impl Iterator<Item = (Range<usize>, &str)> {
     })
 }
 
-/// Returns true for a text in braces that no pattern or file name would have by chance.
+/// Returns true for a text that looks like a name, perhaps with the ending of a [`Part`].
 #[must_use]
 pub fn looks_like_name(text: &str) -> bool {
-    crate::slot::is_word(text)
+    Part::readings(text).any(|(name, _)| {
+        name.starts_with(char::is_alphabetic)
+            && !name.contains("..")
+            && name.chars().all(|letter| letter.is_alphanumeric() || "_-.".contains(letter))
+    })
 }
 
 pub fn names(text: &str) -> impl Iterator<Item = &str> {

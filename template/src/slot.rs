@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::part::Part;
+use crate::placeholders::looks_like_name;
 use crate::shell::{self, Place, Quoting, Reader};
 
 /// With these, other tools begin their placeholders, as in `{input[0]}` or `{output:x}`.
@@ -42,7 +42,8 @@ pub struct Slots {
 impl Slots {
     /// Reads the word at a position of a command.
     pub fn of_word(words: &[Vec<u8>], position: usize, is_known: &dyn Fn(&str) -> bool) -> Slots {
-        let (word, before) = (&words[position], &words[..position]);
+        let word = &words[position];
+        let before = &words[..position];
         if !word.contains(&b'{') {
             return Slots { all: Vec::new(), masked: word.clone() };
         }
@@ -166,7 +167,8 @@ impl Slot {
 
     /// Notices a shell that gets the value as text at run time, for which nobody can quote it.
     fn find_further_shell(&mut self) {
-        let (before, after) = (&self.before, &self.after);
+        let before = &self.before;
+        let after = &self.after;
         let further_shell = if self.place.layers.is_empty() {
             return;
         } else if shell::pipes_into_shell(after.as_bytes()) {
@@ -217,7 +219,7 @@ impl Slot {
             FOREIGN_HEADS.contains(&head.trim_end_matches('s'))
                 && !rest.starts_with([' ', '.', '"', '$'])
         });
-        (is_word(&self.name) || is_foreign) && !is_code && !self.is_escaped()
+        (looks_like_name(&self.name) || is_foreign) && !is_code && !self.is_escaped()
             || ["input:", "inputs:", "var:"].iter().any(|start| self.name.starts_with(start))
     }
 
@@ -227,7 +229,7 @@ impl Slot {
         !self.is_known
             && self.place == Place::default()
             && self.before.ends_with('\\')
-            && is_word(&self.name)
+            && looks_like_name(&self.name)
     }
 
     /// Returns true if the code around it uses this name for something of its own.
@@ -238,7 +240,7 @@ impl Slot {
         let is_mentioned = rest.split(|letter| !is_of_name(letter)).any(|word| word == name);
         // As in R's `function(x) {x}`.
         let is_body = self.before.trim_end().ends_with(&format!("({name})"));
-        is_word(name) && (self.is_key() || is_body || self.is_in_f_string() && is_mentioned)
+        looks_like_name(name) && (self.is_key() || is_body || self.is_in_f_string() && is_mentioned)
     }
 
     /// True as in curl's `%{url}`, or in `\p{L}` and `\section{One}`.
@@ -281,15 +283,6 @@ impl Slot {
 
 pub(crate) fn is_statement(name: &str) -> bool {
     STATEMENTS.split(' ').any(|word| word == name)
-}
-
-/// Returns true for a text that looks like a name, perhaps with the ending of a [`Part`].
-pub(crate) fn is_word(text: &str) -> bool {
-    Part::readings(text).any(|(name, _)| {
-        name.starts_with(char::is_alphabetic)
-            && !name.contains("..")
-            && name.chars().all(|letter| letter.is_alphanumeric() || "_-.".contains(letter))
-    })
 }
 
 fn is_of_name(letter: char) -> bool {

@@ -15,7 +15,7 @@ use template::PlaceholderValues;
 use super::writer::Claims;
 use crate::error::{Error, Result};
 use crate::rows::{Columns, has_file_columns};
-use crate::submission::used_columns;
+use crate::submission::{braces_in, used_columns};
 
 const CHOOSE_ONE: &str = "choose one with OUTPUT=PATH, or take all with a path that ends with /";
 
@@ -346,8 +346,7 @@ impl<'a> Placeholders<'a> {
     pub(super) fn of(tasks: &'a JobTasks, layouts: &[Layout]) -> Result<Placeholders<'a>> {
         let texts = layouts.iter().flat_map(|it| it.output.iter().chain([&it.rest]));
         let texts = Vec::from_iter(texts.map(|text| String::from_utf8_lossy(text)));
-        let opened = texts.iter().flat_map(|text| text.split('{').skip(1));
-        let names = BTreeSet::from_iter(opened.filter_map(|rest| Some(rest.split_once('}')?.0)));
+        let names = BTreeSet::from_iter(texts.iter().flat_map(|text| braces_in(text)));
         let header = tasks.header().unwrap_or_default();
         let has_dir = names.contains("dir")
             && has_file_columns(header)

@@ -78,7 +78,8 @@ impl Command {
 fn read_sources(words: &[OsString]) -> Result<Vec<Items>> {
     let mut all = Vec::<Items>::new();
     for source in words.chunk_by(|_, next| !is_mark(next)) {
-        let (mark, words) = (source[0].as_bytes(), &source[1..]);
+        let mark = source[0].as_bytes();
+        let words = &source[1..];
         let mut lists = Vec::new();
         if mark.starts_with(b"::::") && !words.is_empty() {
             for path in words {

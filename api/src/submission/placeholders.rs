@@ -148,7 +148,8 @@ pub(super) fn resolve(
     Ok(unfilled(job, &known, &slots))
 }
 
-fn braces_in(path: &str) -> impl Iterator<Item = &str> {
+/// Iterates over all texts in braces, also those of `{}` and `{a,b}`.
+pub(crate) fn braces_in(path: &str) -> impl Iterator<Item = &str> {
     path.split('{').skip(1).filter_map(|opened| Some(opened.split_once('}')?.0))
 }
 

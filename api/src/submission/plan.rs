@@ -217,7 +217,8 @@ impl ResolvedCommand {
         let all = 0..count;
         let chosen = self.command.chosen.as_deref().unwrap_or(std::slice::from_ref(&all));
         if let Some(beyond) = chosen.last().filter(|range| range.end > count) {
-            let (named, last) = (beyond.end - 1, count - 1);
+            let named = beyond.end - 1;
+            let last = count - 1;
             if job.lines.is_none() {
                 return Err(Error::invalid(format!("the positions of the array are 0 to {last}")));
             }

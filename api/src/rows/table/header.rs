@@ -31,7 +31,9 @@ impl<'a> Header<'a> {
         // True while only comments have followed the best one.
         let mut is_adjacent = false;
         while !lines.rest.is_empty() && lines.line <= SEARCHED_LINES {
-            let (line, rest, number) = (lines.peek_line(), lines.rest, lines.line);
+            let line = lines.peek_line();
+            let rest = lines.rest;
+            let number = lines.line;
             lines.skip_line();
             // Excel's way to name the separator.
             if let (None, [b's', b'e', b'p', b'=', separator]) = (&best, line) {
@@ -94,7 +96,8 @@ impl<'a> Header<'a> {
 
     /// Returns true if an earlier row was a title or a comment. One may have the name of a column too.
     fn replaces(&self, earlier: &Header<'_>, is_adjacent: bool) -> bool {
-        let (width, earlier_width) = (self.record.width(), earlier.record.width());
+        let width = self.record.width();
+        let earlier_width = earlier.record.width();
         let follows_comment = earlier.is_comment() && is_adjacent;
         if self.found_count != earlier.found_count {
             self.found_count > earlier.found_count

@@ -54,7 +54,8 @@ impl<'a> Records<'a> {
     /// Works like [`Records::new`] with the same separator. Building a parser takes longer than reading a line.
     pub(super) fn move_to(&mut self, text: &'a [u8], line: usize) {
         self.parser.reset();
-        (self.rest, self.line) = (text, line);
+        self.rest = text;
+        self.line = line;
     }
 
     /// Returns the next line, without consuming it.
