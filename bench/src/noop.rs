@@ -2,7 +2,7 @@
 //! every outcome.
 
 use client::Client;
-use client::logic::answers::{JobSummary, OutcomeRun};
+use client::logic::answers::{JobSummary, OutcomeRange};
 use client::logic::jobs::{JobSelector, Submission};
 use node::clock::Clock;
 use proto::description::{JobDescription, Noop, Runtime};
@@ -54,8 +54,8 @@ pub(super) fn new_job() -> Result<JobId, Failure> {
 pub(super) struct Ran {
     /// The masters' summary of the job.
     pub(super) ended: JobSummary,
-    /// The outcomes of its tasks, as runs.
-    pub(super) runs: Vec<OutcomeRun>,
+    /// The outcomes of its tasks, as ranges.
+    pub(super) ranges: Vec<OutcomeRange>,
     /// The time from submission until the client knew all outcomes.
     pub(super) time: Duration,
 }
@@ -73,14 +73,14 @@ pub(super) fn timed_job(
     let begin = clock.now();
     client.submit(submission).or_fail()?;
     let ended = client.wait(JobSelector::Id(job)).or_fail()?;
-    let mut runs = Vec::new();
+    let mut ranges = Vec::new();
     let mut next = Some(0);
     while let Some(first) = next {
         let page = client.outcomes(job, first, 1_000).or_fail()?;
-        runs.extend(page.items);
+        ranges.extend(page.items);
         next = page.next;
     }
-    Ok(Ran { ended, runs, time: clock.now().since(begin) })
+    Ok(Ran { ended, ranges, time: clock.now().since(begin) })
 }
 
 /// Runs one job, checks every outcome and a sample of the accounting, and returns the job's time.
@@ -90,20 +90,20 @@ pub(super) fn job(cluster: &BenchCluster, task_count: u64) -> Result<Duration, F
     let seed = job.0 as u64;
     let noop = Noop { seed, failed_per_million: FAILED_PER_MILLION, ..Noop::default() };
     let description = JobDescription::new(Runtime::Noop(noop));
-    let Ran { ended, runs, time } = timed_job(client, job, &description, task_count)?;
+    let Ran { ended, ranges, time } = timed_job(client, job, &description, task_count)?;
     let mut next = 0;
     let mut failed_count = 0;
-    for run in runs {
-        if run.tasks.start != next {
+    for range in ranges {
+        if range.tasks.start != next {
             return Err(Failure::failed(format!("no outcome of task {next}")));
         }
-        next = run.tasks.end;
-        for task in run.tasks {
+        next = range.tasks.end;
+        for task in range.tasks {
             let expected = noop.outcome(TaskIndex(task)).exit_code;
             let state = if expected == 0 { TaskState::Done } else { TaskState::Failed };
             failed_count += u64::from(expected != 0);
-            if (run.state, run.exit_code) != (state, expected) {
-                let found = (run.state, run.exit_code);
+            if (range.state, range.exit_code) != (state, expected) {
+                let found = (range.state, range.exit_code);
                 return Err(Failure::failed(format!(
                     "task {task} is {} with exit code {}, expected {state} with {expected}",
                     found.0, found.1

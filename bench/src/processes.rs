@@ -20,14 +20,14 @@ pub(super) fn job(
         arguments: arguments.iter().map(|it| it.as_bytes().to_vec()).collect(),
     };
     let description = JobDescription::new(runtime);
-    let Ran { ended, runs, time } = timed_job(client, new_job()?, &description, task_count)?;
+    let Ran { ended, ranges, time } = timed_job(client, new_job()?, &description, task_count)?;
     let mut next = 0;
-    for run in runs {
-        if run.tasks.start != next || (run.state, run.exit_code) != (TaskState::Done, 0) {
-            let text = format!("task {next} of {program} did not succeed: {run:?}");
+    for range in ranges {
+        if range.tasks.start != next || (range.state, range.exit_code) != (TaskState::Done, 0) {
+            let text = format!("task {next} of {program} did not succeed: {range:?}");
             return Err(Failure::failed(text));
         }
-        next = run.tasks.end;
+        next = range.tasks.end;
     }
     if ended.state != JobState::Done || next != task_count {
         let text = format!("the job is {} with {next} of {task_count} outcomes", ended.state);

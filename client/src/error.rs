@@ -90,14 +90,14 @@ pub enum ClientError {
         /// The cause.
         source: NotADescription,
     },
-    /// The tasks to retry form too many separate runs.
+    /// The tasks to retry form too many separate ranges.
     #[error(
-        "the tasks to retry are too scattered: {runs} separate ranges do not fit \
+        "the tasks to retry are too scattered: {ranges} separate ranges do not fit \
                 into one job"
     )]
     TooScattered {
-        /// The number of runs, or the number counted before giving up.
-        runs: usize,
+        /// The number of ranges, or the number counted before giving up.
+        ranges: usize,
     },
     /// The job does not have this task.
     #[error("job {job} has no task {task}")]

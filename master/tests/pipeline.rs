@@ -24,10 +24,10 @@ use proto::messages::job::{
 use proto::messages::keyspace::{KeyResult, KeyTransaction, KeyWrite};
 use proto::messages::node::{
     FeedBatch, FeedItem, FeedPull, LeaseRenew, LeaseReply, NodeForget, NodeForgotten, NodeRegister,
-    NodeRegistered, RunsLost, RunsUnfinished, SilentWorker, WorkersSilent,
+    NodeRegistered, RangesLost, RangesUnfinished, SilentWorker, WorkersSilent,
 };
 use proto::messages::session::ErrorReply;
-use proto::messages::task::{TaskRun, WorkerStatus, WorkerStatusReply};
+use proto::messages::task::{AttemptRange, WorkerStatus, WorkerStatusReply};
 use proto::record::{Message, Record, Records, encode, set_request_id, stamp};
 use proto::status::{ErrorCode, FeedKind, JobState, ProgramKind, Role, TaskState};
 use proto::time::{Duration, Instant};
@@ -286,7 +286,7 @@ fn a_job_goes_from_submission_to_its_end_and_survives_a_restart() {
         driven.say(WORKER, status(0, 0, 60, TaskState::Done));
         driven.say(WORKER, status(1, 60, 1, TaskState::Failed));
         driven.heard(WORKER, |_, reply: WorkerStatusReply| {
-            assert_eq!(({ reply.frame }, { reply.run_count }), (1, 0));
+            assert_eq!(({ reply.frame }, { reply.range_count }), (1, 0));
         });
     }
     // Restart the master. Everything that it acknowledged is on disk.
@@ -313,23 +313,23 @@ fn a_job_goes_from_submission_to_its_end_and_survives_a_restart() {
     driven.heard(BALANCER, |_, lease: LeaseReply| assert_eq!(lease.is_primary, 1));
     // The balancer reports the tasks of an unresponsive worker, and the leader replies with those
     // to dispatch again.
-    let lost = TaskRun {
+    let lost = AttemptRange {
         job_uuid: job.to_wire(),
         first_task: 50,
         task_count: 50,
         attempt: (1 << 32) | 2,
         state: TaskState::Lost.to_wire(),
     };
-    let message = RunsLost { group: 1, epoch: 1, ..RunsLost::default() };
+    let message = RangesLost { group: 1, epoch: 1, ..RangesLost::default() };
     driven.say(BALANCER, encode(&message, &[bytes_of(&[lost])]));
-    driven.heard(BALANCER, |record, _: RunsUnfinished| {
-        let [runs] = record.parts().expect("runs");
-        let runs = items_of::<TaskRun>(runs).expect("runs");
-        let ranges: Vec<_> =
-            runs.iter().map(|run| ({ run.first_task }, { run.task_count })).collect();
-        assert_eq!(ranges, [(61, 39)]);
+    driven.heard(BALANCER, |record, _: RangesUnfinished| {
+        let [ranges] = record.parts().expect("runs");
+        let ranges = items_of::<AttemptRange>(ranges).expect("runs");
+        let listed: Vec<_> =
+            ranges.iter().map(|range| ({ range.first_task }, { range.task_count })).collect();
+        assert_eq!(listed, [(61, 39)]);
     });
-    let old = RunsLost { group: 1, epoch: 0, ..RunsLost::default() };
+    let old = RangesLost { group: 1, epoch: 0, ..RangesLost::default() };
     driven.say(BALANCER, encode(&old, &[bytes_of(&[lost])]));
     driven.heard(BALANCER, |_, error: ErrorReply| assert_eq!({ error.code }, 108));
 }
@@ -481,9 +481,10 @@ fn only_registered_balancers_renew_and_only_the_primarys_counts_apply() {
     let mut driven = TestMaster::start(&path, 1);
     let job = JobId(77);
     let renew = |driven: &mut TestMaster, link, group, epoch, count| {
-        let run = TaskRun { job_uuid: job.to_wire(), task_count: count, ..TaskRun::default() };
+        let range =
+            AttemptRange { job_uuid: job.to_wire(), task_count: count, ..AttemptRange::default() };
         let renew = LeaseRenew { group, epoch, ..LeaseRenew::default() };
-        driven.say(link, encode(&renew, &[bytes_of(&[run])]));
+        driven.say(link, encode(&renew, &[bytes_of(&[range])]));
         driven.run(|driven| !driven.sent.is_empty());
     };
     let code =
@@ -557,10 +558,10 @@ fn a_lost_group_is_taken_over_and_its_nodes_are_notified() {
     driven.run(|driven| !driven.sent.is_empty());
     let code = |driven: &mut TestMaster| driven.heard(BALANCER, |_, error: ErrorReply| error.code);
     assert_eq!(code(&mut driven), ErrorCode::OldEpoch.to_wire());
-    let lost = RunsLost { group: 1, epoch: 1, ..RunsLost::default() };
+    let lost = RangesLost { group: 1, epoch: 1, ..RangesLost::default() };
     driven.say(BALANCER, encode(&lost, &[b""]));
     assert_eq!(code(&mut driven), ErrorCode::OldEpoch.to_wire());
-    let newer = RunsLost { group: 1, epoch: 99, ..RunsLost::default() };
+    let newer = RangesLost { group: 1, epoch: 99, ..RangesLost::default() };
     driven.say(BALANCER, encode(&newer, &[b""]));
     assert_eq!(code(&mut driven), ErrorCode::NotLeader.to_wire(), "this master would lag");
     // It registers in the same incarnation and fills the vacancy in the other group.

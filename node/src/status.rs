@@ -77,7 +77,7 @@ pub struct BalancerStatus {
 pub struct WorkerStatus<R> {
     pub slots: u64,
     pub free_slots: u64,
-    pub held_runs: usize,
+    pub held_ranges: usize,
     pub waiting_tasks: u64,
     pub ended_tasks: u64,
     pub result_bytes: usize,

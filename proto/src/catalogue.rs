@@ -32,9 +32,10 @@ use crate::messages::loss::{
 };
 use crate::messages::node::{
     DrainNotice, FeedBatch, FeedPull, HeardList, HeardQuery, LeaseRenew, LeaseReply, NodeDrain,
-    NodeEntry, NodeForget, NodeForgotten, NodeList, NodeRegister, NodeRegistered, RegisterActivate,
-    RegisterActivated, RingChange, RingChanged, RingQuery, RingReply, RingStatus, RingStatusQuery,
-    RunsLost, RunsUnfinished, StorageReport, StorageTold, WorkerStopped, WorkersSilent,
+    NodeEntry, NodeForget, NodeForgotten, NodeList, NodeRegister, NodeRegistered, RangesLost,
+    RangesUnfinished, RegisterActivate, RegisterActivated, RingChange, RingChanged, RingQuery,
+    RingReply, RingStatus, RingStatusQuery, StorageReport, StorageTold, WorkerStopped,
+    WorkersSilent,
 };
 use crate::messages::owner::{JobRank, OwnerBytes, OwnerEntry, OwnerQuery, OwnerSet, OwnerShares};
 use crate::messages::part::{
@@ -171,8 +172,8 @@ catalogue! {
     0x39 lease_reply                LeaseReply               master   -> balancer;
     0x3a feed_pull                  FeedPull                 balancer -> master;
     0x3b feed_batch                 FeedBatch                master   -> balancer;
-    0x3c runs_lost                  RunsLost                 balancer -> master;
-    0x3d runs_unfinished            RunsUnfinished           master   -> balancer;
+    0x3c ranges_lost                  RangesLost                 balancer -> master;
+    0x3d ranges_unfinished            RangesUnfinished           master   -> balancer;
     // 0x3e and 0x3f are retired.
     // Workers.
     0x40 worker_status_reply        WorkerStatusReply        master   -> worker;

@@ -152,10 +152,10 @@ impl Retry {
     #[must_use]
     pub fn origin(&self, task: TaskIndex) -> Option<TaskIndex> {
         let mut left = task.0;
-        for run in &self.tasks {
-            let count = run.end.saturating_sub(run.start);
+        for range in &self.tasks {
+            let count = range.end.saturating_sub(range.start);
             if left < count {
-                return Some(TaskIndex(run.start + left));
+                return Some(TaskIndex(range.start + left));
             }
             left -= count;
         }
@@ -166,8 +166,8 @@ impl Retry {
     /// [`Retry::origin`].
     #[must_use]
     pub fn position(&self, origin: TaskIndex) -> Option<TaskIndex> {
-        let at = self.tasks.iter().position(|run| run.contains(&origin.0))?;
-        let before: u64 = self.tasks[..at].iter().map(|run| run.end - run.start).sum();
+        let at = self.tasks.iter().position(|range| range.contains(&origin.0))?;
+        let before: u64 = self.tasks[..at].iter().map(|range| range.end - range.start).sum();
         Some(TaskIndex(before + origin.0 - self.tasks[at].start))
     }
 }

@@ -146,7 +146,7 @@ number_ids! {
     /// The number of a request, unique within the lifetime of its sender. The masters remember the
     /// reply to a changing request under this number.
     RequestId;
-    /// The number of one execution of a run of tasks: `max(lease epoch, move number) << 32 |
+    /// The number of one execution of a range of tasks: `max(lease epoch, move number) << 32 |
     /// sequence`. A later attempt always has a higher number.
     Attempt;
     /// Index of a task in its job.

@@ -47,7 +47,7 @@ pub struct Keeper {
     pub replaced: Vec<NamedFile>,
 }
 
-/// The tasks whose outputs a job needs from a segment. The runs are sorted and disjoint.
+/// The tasks whose outputs a job needs from a segment. The ranges are sorted and disjoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SegmentUse {
     /// All outputs of these tasks.

@@ -19,7 +19,7 @@ pub const UNSENT_LIST: &str = ".remuda-unsent";
 /// The largest such file.
 pub const UNSENT_LIST_BYTES: u64 = 16 << 20;
 
-/// The column of a run's job with the folders that were sent only in part. A task that lists one is reported.
+/// The column of a range's job with the folders that were sent only in part. A task that lists one is reported.
 pub const PARTIAL_FOLDERS_COLUMN: &str = "partial_folders";
 
 /// Real, absolute paths of such folders, each with the number of listings that the task's command explains.

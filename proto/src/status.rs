@@ -355,31 +355,31 @@ wire_enum! {
 }
 
 wire_enum! {
-    /// The masters' decision about a reported or queried run.
+    /// The masters' decision about a reported or queried range.
     Verdict: u8 {
-        /// The run was recorded, or had already finished in another way; no further action is
+        /// The range was recorded, or had already finished in another way; no further action is
         /// needed.
         Final = 0 "final",
-        /// The run is unfinished and returns to the queue for a new attempt.
+        /// The range is unfinished and returns to the queue for a new attempt.
         Again = 1 "again",
         /// Like `again`, and the new attempt gets the job's second size of memory.
         Larger = 2 "larger",
-        /// Follows another verdict in `runs_unfinished`: an attempt that the balancer has not named was
+        /// Follows another verdict in `ranges_unfinished`: an attempt that the balancer has not named was
         /// counted as lost, and may still be alive.
         LostBefore = 3 "lost_before",
     }
 }
 
 wire_enum! {
-    /// A balancer's instruction for a run that a worker holds.
+    /// A balancer's instruction for a range that a worker holds.
     Order: u8 {
-        /// Keep the run and continue.
+        /// Keep the range and continue.
         Keep = 0 "keep",
-        /// Kill the run's tasks and discard it: it was cancelled, finished elsewhere or superseded.
+        /// Kill the range's tasks and discard it: it was cancelled, finished elsewhere or superseded.
         Kill = 1 "kill",
-        /// Report no failure of the run's tasks for 5 s: an older attempt may still succeed.
+        /// Report no failure of the range's tasks for 5 s: an older attempt may still succeed.
         Wait = 2 "wait",
-        /// Stop the run's task as at a cancellation, and return it. Also return all waiting tasks.
+        /// Stop the range's task as at a cancellation, and return it. Also return all waiting tasks.
         Requeue = 3 "requeue",
         /// The job's tasks have a time limit of `first_task` microseconds. It may differ from the dispatch's.
         TimeLimit = 4 "time_limit",

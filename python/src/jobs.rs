@@ -22,10 +22,10 @@ use crate::live::{self, Stream};
 use crate::records::{Outcome, Summary};
 use crate::reuse::Reused;
 
-/// Runs of tasks as `(start, end)` pairs.
-type Runs = Vec<(u64, u64)>;
+/// Ranges of tasks as `(start, end)` pairs.
+type Ranges = Vec<(u64, u64)>;
 
-/// The first task, the count and the first item of each run for which a part counts.
+/// The first task, the count and the first item of each range for which a part counts.
 type Pieces = Vec<(u64, u64, u64)>;
 
 /// Returns the user and the machine of this process.
@@ -52,7 +52,7 @@ struct CallsJob {
     /// The image and the conda environment, by the names of their inputs.
     software: BTreeMap<String, PointerTuple>,
     items: Option<(PointerTuple, PointerTuple)>,
-    retry: Option<(String, Runs)>,
+    retry: Option<(String, Ranges)>,
     /// True if the retry has another function than the newest part.
     is_repair: bool,
     /// The part whose checkpoints a retry takes, because it has the same calls.
@@ -124,8 +124,8 @@ impl Jobs {
             description.lines =
                 Some(Lines { text: id(&text)?, text_length, offsets: id(&offsets)? });
         }
-        if let Some((other, runs)) = job.retry {
-            let tasks = runs.into_iter().map(|(start, end)| start..end).collect();
+        if let Some((other, ranges)) = job.retry {
+            let tasks = ranges.into_iter().map(|(start, end)| start..end).collect();
             description.retry = Some(Retry { job: id(&other)?, tasks });
         }
         let valid = description.validate().and_then(|()| options.validate(&description));
@@ -206,16 +206,16 @@ impl Jobs {
     }
 
     /// Returns the `program` if this is a job of calls, and the original tasks if it is a retry.
-    fn describe(&self, py: Python<'_>, job: &str) -> PyResult<(Option<Vec<u8>>, Option<Runs>)> {
+    fn describe(&self, py: Python<'_>, job: &str) -> PyResult<(Option<Vec<u8>>, Option<Ranges>)> {
         let job = JobSelector::Id(id(job)?);
         self.0.run(py, |client| {
             let described = client.describe(job)?;
             let description = client.whole_description(described.description)?;
             let program =
                 matches!(description.runtime, Runtime::Calls(_)).then_some(described.program);
-            let runs =
+            let ranges =
                 |retry: Retry| retry.tasks.into_iter().map(|it| (it.start, it.end)).collect();
-            Ok((program, description.retry.map(runs)))
+            Ok((program, description.retry.map(ranges)))
         })
     }
 
@@ -230,8 +230,8 @@ impl Jobs {
     fn outcomes(&self, py: Python<'_>, job: &str, first: u64) -> PyResult<Vec<Outcome>> {
         let job = id(job)?;
         let page = self.0.run(py, move |client| client.outcomes(job, first, 1_000))?;
-        let runs = page.items.into_iter();
-        Ok(runs
+        let ranges = page.items.into_iter();
+        Ok(ranges
             .map(|it| Outcome {
                 start: it.tasks.start,
                 end: it.tasks.end,
@@ -259,9 +259,9 @@ impl Jobs {
         self.0.run(py, move |client| client.wait_at_most(job, seconds(longest)))
     }
 
-    fn cancel_tasks(&self, py: Python<'_>, job: &str, runs: Runs) -> PyResult<()> {
+    fn cancel_tasks(&self, py: Python<'_>, job: &str, ranges: Ranges) -> PyResult<()> {
         let job = id(job)?;
-        let tasks = Vec::from_iter(runs.into_iter().map(|(start, end)| start..end));
+        let tasks = Vec::from_iter(ranges.into_iter().map(|(start, end)| start..end));
         self.0.run(py, move |client| client.cancel_tasks(&client.whole(job)?, &tasks))
     }
 

@@ -29,9 +29,9 @@ impl Results {
         Results { link: connection.link.clone(), results: Default::default() }
     }
 
-    fn add(&self, job: &str, runs: Vec<(u64, u64)>, in_order: bool) -> PyResult<()> {
-        let runs: Vec<_> = runs.into_iter().map(|(start, end)| start..end).collect();
-        self.results.add(id(job)?, &runs, in_order);
+    fn add(&self, job: &str, ranges: Vec<(u64, u64)>, in_order: bool) -> PyResult<()> {
+        let ranges: Vec<_> = ranges.into_iter().map(|(start, end)| start..end).collect();
+        self.results.add(id(job)?, &ranges, in_order);
         Ok(())
     }
 

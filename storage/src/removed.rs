@@ -19,7 +19,7 @@ const MAGIC: [u8; 8] = *b"RmdGone\x01";
 #[derive(Debug, Default)]
 pub(crate) struct Removed {
     /// The first and last number of each range in the list file.
-    runs: BTreeMap<u32, u32>,
+    ranges: BTreeMap<u32, u32>,
     /// The volumes that have a marker file.
     markers: Vec<u32>,
     /// True if the list file is damaged, so that lost volumes cannot be detected.
@@ -34,7 +34,7 @@ impl Removed {
     pub(crate) fn read(shared: &Shared) -> io::Result<Removed> {
         match read_all(&*shared.files, &shared.removed_path()) {
             Ok(bytes) => Ok(match decode(&bytes) {
-                Some(runs) => Removed { runs, ..Removed::default() },
+                Some(ranges) => Removed { ranges, ..Removed::default() },
                 None => Removed { is_damaged: true, ..Removed::default() },
             }),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Removed::default()),
@@ -51,7 +51,7 @@ impl Removed {
     pub(crate) fn first_missing(&self, from: u32, to: u32) -> Option<u32> {
         let mut at = from;
         while at < to && !self.is_damaged {
-            match self.runs.range(..=at).next_back() {
+            match self.ranges.range(..=at).next_back() {
                 Some((_, &last)) if last >= at => at = last.checked_add(1)?,
                 _ => return Some(at),
             }
@@ -70,15 +70,15 @@ impl Removed {
         if self.markers.len() < MARKERS || self.is_damaged {
             return;
         }
-        let mut runs = self.runs.clone();
+        let mut ranges = self.ranges.clone();
         for &volume in &self.markers {
-            add(&mut runs, volume);
+            add(&mut ranges, volume);
         }
-        if let Err(error) = replace(&*shared.files, &shared.removed_path(), &encode(&runs)) {
+        if let Err(error) = replace(&*shared.files, &shared.removed_path(), &encode(&ranges)) {
             tracing::warn!(%error, "the list of removed volumes cannot be written");
             return;
         }
-        self.runs = runs;
+        self.ranges = ranges;
         for volume in self.markers.drain(..) {
             // A leftover marker only duplicates the list.
             let _ = shared.files.remove(&shared.volume_path(volume));
@@ -86,10 +86,10 @@ impl Removed {
     }
 }
 
-fn add(runs: &mut BTreeMap<u32, u32>, volume: u32) {
+fn add(ranges: &mut BTreeMap<u32, u32>, volume: u32) {
     let mut first = volume;
     let mut last = volume;
-    if let Some((&before, &end)) = runs.range(..=volume).next_back() {
+    if let Some((&before, &end)) = ranges.range(..=volume).next_back() {
         if end >= volume {
             return;
         }
@@ -97,14 +97,14 @@ fn add(runs: &mut BTreeMap<u32, u32>, volume: u32) {
             first = before;
         }
     }
-    if let Some(end) = volume.checked_add(1).and_then(|next| runs.remove(&next)) {
+    if let Some(end) = volume.checked_add(1).and_then(|next| ranges.remove(&next)) {
         last = end;
     }
-    runs.insert(first, last);
+    ranges.insert(first, last);
 }
 
-fn encode(runs: &BTreeMap<u32, u32>) -> Vec<u8> {
-    let words = runs.iter().flat_map(|(first, last)| [*first, *last]);
+fn encode(ranges: &BTreeMap<u32, u32>) -> Vec<u8> {
+    let words = ranges.iter().flat_map(|(first, last)| [*first, *last]);
     let body: Vec<u8> = words.flat_map(u32::to_le_bytes).collect();
     let checksum = crc32c::crc32c(&body).to_le_bytes();
     [&MAGIC[..], &checksum[..], &body[..]].concat()
@@ -118,9 +118,9 @@ fn decode(bytes: &[u8]) -> Option<BTreeMap<u32, u32>> {
     let (words, rest) = body.as_chunks::<4>();
     let (pairs, odd) = words.as_chunks::<2>();
     let is_whole = rest.is_empty() && odd.is_empty();
-    let runs =
+    let ranges =
         pairs.iter().map(|[first, last]| (u32::from_le_bytes(*first), u32::from_le_bytes(*last)));
-    is_whole.then(|| runs.collect())
+    is_whole.then(|| ranges.collect())
 }
 
 #[cfg(test)]
@@ -129,14 +129,14 @@ mod tests {
 
     #[test]
     fn numbers_are_merged_into_ranges_and_gaps_are_found() {
-        let mut runs = BTreeMap::new();
+        let mut ranges = BTreeMap::new();
         for volume in [3, 1, 2, 9, 7, 8, 2, u32::MAX] {
-            add(&mut runs, volume);
+            add(&mut ranges, volume);
         }
-        assert_eq!(runs, [(1, 3), (7, 9), (u32::MAX, u32::MAX)].into());
-        let decoded = decode(&encode(&runs)).unwrap();
-        assert_eq!(decoded, runs);
-        let removed = Removed { runs, ..Removed::default() };
+        assert_eq!(ranges, [(1, 3), (7, 9), (u32::MAX, u32::MAX)].into());
+        let decoded = decode(&encode(&ranges)).unwrap();
+        assert_eq!(decoded, ranges);
+        let removed = Removed { ranges, ..Removed::default() };
         assert_eq!(removed.first_missing(0, 5), Some(0));
         assert_eq!(removed.first_missing(1, 4), None);
         assert_eq!(removed.first_missing(2, 7), Some(4));

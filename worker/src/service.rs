@@ -470,7 +470,7 @@ impl Service {
         {
             self.last_busy = (now, ended_count);
         }
-        let idle_until = self.idle_timeout.map(|timeout| match self.logic.held().run_count() {
+        let idle_until = self.idle_timeout.map(|timeout| match self.logic.held().range_count() {
             0 => self.last_busy.0 + timeout,
             _ => self.last_busy.0 + timeout.max(UNDELIVERED_TIMEOUT),
         });
@@ -556,7 +556,7 @@ impl Service {
         let status = WorkerStatus {
             slots: self.slot_count.into(),
             free_slots: self.logic.usable_slot_count().into(),
-            held_runs: self.logic.held().run_count(),
+            held_ranges: self.logic.held().range_count(),
             waiting_tasks: self.logic.held().waiting_count(),
             ended_tasks: self.logic.ended_count(),
             result_bytes: self.logic.result_bytes(),

@@ -18,7 +18,7 @@ use proto::ids::{ClusterId, Incarnation, JobId, NodeId, TaskIndex};
 use proto::messages::file::{BlockPresence, BlockPut, BlockQuery, BlockStored};
 use proto::messages::node::{NodeRegister, NodeRegistered, RingMember, RingQuery, RingReply};
 use proto::messages::task::{
-    TaskFree, TaskRun, TaskSettled, WorkerHeartbeat, WorkerHeartbeatReply, WorkerRequest,
+    AttemptRange, TaskFree, TaskSettled, WorkerHeartbeat, WorkerHeartbeatReply, WorkerRequest,
     WorkerSegment, WorkerStatus, WorkerStatusReply,
 };
 use proto::record::{Message, Record, encode, set_request_id};
@@ -201,12 +201,12 @@ fn balancer(noop: Noop, task_count: u64, reported: mpsc::Sender<(u8, u64)>) -> S
             answers
         }
         TaskFree::TYPE | TaskSettled::TYPE => {
-            let [runs] = record.parts::<1>().unwrap();
-            let runs = items_of::<TaskRun>(runs).unwrap();
+            let [ranges] = record.parts::<1>().unwrap();
+            let ranges = items_of::<AttemptRange>(ranges).unwrap();
             if record.message_type() == TaskSettled::TYPE {
-                assert!(runs.iter().all(|run| run.state == Verdict::Final.to_wire()));
+                assert!(ranges.iter().all(|range| range.state == Verdict::Final.to_wire()));
             }
-            let count = runs.iter().map(|run| run.task_count).sum();
+            let count = ranges.iter().map(|range| range.task_count).sum();
             reported.send((record.message_type(), count)).unwrap();
             Vec::new()
         }

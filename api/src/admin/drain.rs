@@ -131,7 +131,7 @@ fn unconfirmed(
         let statuses = client.statuses(&open)?;
         let read = |json: Option<String>| Published::read(Role::Worker, json.as_deref()).worker;
         let is_over =
-            |it: &WorkerStatus<_>| it.drained && (it.held_runs == 0 || until == Until::Confirmed);
+            |it: &WorkerStatus<_>| it.drained && (it.held_ranges == 0 || until == Until::Confirmed);
         let statuses = open.into_iter().zip(statuses.into_iter().map(read));
         let left: Vec<_> = statuses.filter(|(_, it)| !it.as_ref().is_some_and(is_over)).collect();
         if left.iter().any(|(_, it)| it.as_ref().is_some_and(|it| it.drained)) {

@@ -89,7 +89,7 @@ impl Job {
             for (worker, running) in &found.tasks {
                 let task = running.task.0;
                 let number = whole.counted_number(position, task);
-                if number.is_some_and(|number| tasks.iter().any(|run| run.contains(&number))) {
+                if number.is_some_and(|number| tasks.iter().any(|range| range.contains(&number))) {
                     by_worker.entry(&worker.address).or_default().push(task..task + 1);
                     count += 1;
                 }
@@ -100,7 +100,7 @@ impl Job {
             }
             silent.extend(found.silent.into_iter().map(|worker| worker.address));
         }
-        let wanted_count: u64 = tasks.iter().map(|run| run.end - run.start).sum();
+        let wanted_count: u64 = tasks.iter().map(|range| range.end - range.start).sum();
         match silent.first() {
             Some(address) if (count as u64) < wanted_count.min(whole.task_count()) => {
                 Err(Error::failed(format!(

@@ -50,7 +50,7 @@ fn await_stop(client: &Client, whole: &Lineage, grace: Duration) -> Result<bool>
         let outcome = client.outcomes(running.job, running.task.0, 1)?.items.pop();
         Ok(outcome.is_some_and(|outcome| outcome.state == TaskState::Cancelled))
     };
-    if client.tasks_in(whole, &|run| run.state == TaskState::Cancelled)?.is_empty() {
+    if client.tasks_in(whole, &|range| range.state == TaskState::Cancelled)?.is_empty() {
         return Ok(true);
     }
     let clock = Clock::start();

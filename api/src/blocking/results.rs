@@ -1,6 +1,6 @@
 //! Reads the results of a job as its tasks end, and the output of a running task.
 
-use client::logic::answers::OutcomeRun;
+use client::logic::answers::OutcomeRange;
 use client::logic::live::OutputEvent;
 use client::{ClientError, FollowEvent, Results};
 use proto::ids::TaskIndex;
@@ -52,13 +52,13 @@ impl Job {
     pub fn result(&self, task: u64) -> Result<Option<TaskResult>> {
         // The outcome comes first: it is never recorded before its outputs.
         let (part, position) = self.whole()?.locate(task);
-        let run = Outcomes::of_task(self.client(), part, position)?;
-        let outputs = match TaskState::of(run.state) {
+        let range = Outcomes::of_task(self.client(), part, position)?;
+        let outputs = match TaskState::of(range.state) {
             TaskState::Queued => return Ok(None),
             TaskState::Cancelled => Vec::new(),
             TaskState::Done | TaskState::Failed => self.client().task_outputs(part, position)?,
         };
-        self.task_result(task, &self.rows()?, &run, outputs).map(Some)
+        self.task_result(task, &self.rows()?, &range, outputs).map(Some)
     }
 
     /// Returns the output of one task while it runs, from its first byte to its end.
@@ -159,18 +159,18 @@ impl Job {
         &self,
         task: u64,
         rows: &Rows<'_>,
-        run: &OutcomeRun,
+        range: &OutcomeRange,
         mut outputs: Vec<Output>,
     ) -> Result<TaskResult> {
         self.client().expand(&mut outputs)?;
-        let state = TaskState::of(run.state);
+        let state = TaskState::of(range.state);
         let mut result = TaskResult {
             task,
             index: rows.index(task),
             state,
             exit_code: matches!(state, TaskState::Done | TaskState::Failed)
-                .then_some(run.exit_code),
-            cause: Cause::of(run.cause),
+                .then_some(range.exit_code),
+            cause: Cause::of(range.cause),
             stdout: Vec::new(),
             stderr: Vec::new(),
             is_stdout_cut: false,

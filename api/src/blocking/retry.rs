@@ -41,10 +41,10 @@ impl Job {
         // A repeated request must choose the same tasks.
         let client = self.client().protecting();
         let whole = self.whole()?.before(job);
-        let mut draft = client.draft_retry(&whole, &|run| retry.selects(run), job)?;
+        let mut draft = client.draft_retry(&whole, &|range| retry.selects(range), job)?;
         if draft.is_none() && self.name.is_none() && !retry.spares_done_tasks && whole.has_retries()
         {
-            draft = client.draft_retry(&whole.first_alone(), &|run| retry.selects(run), job)?;
+            draft = client.draft_retry(&whole.first_alone(), &|range| retry.selects(range), job)?;
         }
         let Some(mut draft) = draft else { return Ok(None) };
         let mut notes = std::mem::take(&mut draft.notes);

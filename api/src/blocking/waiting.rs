@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::logic::answers::{JobSummary, OutcomeRun};
+use client::logic::answers::{JobSummary, OutcomeRange};
 use client::{Awaited, Client, Part};
 use node::clock::Clock;
 use proto::description::{Program, Runtime, Start};
@@ -22,7 +22,7 @@ const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between checks of other jobs, which only guards against a missed ending.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The number of runs of failed tasks that an error message is based on.
+/// The number of ranges of failed tasks that an error message is based on.
 const EXAMPLES: usize = 100;
 
 /// One step of a wait.
@@ -135,13 +135,14 @@ fn failure(handle: &Job, whole: &client::Lineage) -> Error {
     let job = &whole.summary();
     let JobSummary { job: id, task_count, done_count, failed_count, .. } = *job;
     // The details are optional, so ignore errors while fetching them.
-    let runs = Outcomes::of_whole(client, whole, 0..task_count).map_while(Result::ok);
-    let runs: Vec<_> = runs.filter(|run| run.state == TaskState::Failed).take(EXAMPLES).collect();
-    let has = |cause| runs.iter().any(|run| run.cause == cause);
+    let ranges = Outcomes::of_whole(client, whole, 0..task_count).map_while(Result::ok);
+    let ranges: Vec<_> =
+        ranges.filter(|range| range.state == TaskState::Failed).take(EXAMPLES).collect();
+    let has = |cause| ranges.iter().any(|range| range.cause == cause);
     let change = [(Cause::MemoryLimit, " --mem MORE"), (Cause::TimeLimit, " --time-limit LONGER")];
     let change: String = change.iter().filter(|it| has(it.0)).map(|it| it.1).collect();
     let name = handle.label();
-    let first = runs.first().map_or(0, |run| run.tasks.start);
+    let first = ranges.first().map_or(0, |range| range.tasks.start);
     let mut hint = format!(
         "see what they printed: remuda logs {name}/{first}\n      see which failed: remuda tasks {name} --failed\n      run them again: remuda retry {} {}{change}",
         handle.whole_job().map_or_else(|_| name.clone(), |it| it.label()),
@@ -155,20 +156,21 @@ fn failure(handle: &Job, whole: &client::Lineage) -> Error {
         hint += "\n      the program was sent alone; if it needs the files next to it, submit with --workdir .";
     }
     let place = FailedWorkers::of(client, whole).and_then(|mut failed| {
-        let names: Vec<_> = runs.iter().flat_map(|it| failed.of_tasks(it.tasks.clone())).collect();
+        let names: Vec<_> =
+            ranges.iter().flat_map(|it| failed.of_tasks(it.tasks.clone())).collect();
         (!names.is_empty()).then(|| format!(" on {}", node::text::first_few(names)))
     });
-    let reasons = commonest_reasons(&runs);
+    let reasons = commonest_reasons(&ranges);
     let place = place.unwrap_or_default();
     let text = format!("job {id} failed: {failed_count} of {task_count} tasks ({reasons}){place}");
     Error::new(ErrorKind::Unsuccessful, text).with_hint(hint)
 }
 
-fn commonest_reasons(runs: &[OutcomeRun]) -> String {
+fn commonest_reasons(ranges: &[OutcomeRange]) -> String {
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
-    for run in runs {
-        let reason = failure_text(run.exit_code, view::Cause::of(run.cause));
-        *counts.entry(reason).or_default() += run.tasks.end - run.tasks.start;
+    for range in ranges {
+        let reason = failure_text(range.exit_code, view::Cause::of(range.cause));
+        *counts.entry(reason).or_default() += range.tasks.end - range.tasks.start;
     }
     let mut counts: Vec<_> = counts.into_iter().collect();
     counts.sort_by_key(|(_, count)| std::cmp::Reverse(*count));

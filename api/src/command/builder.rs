@@ -410,11 +410,11 @@ impl Command {
 
     /// Runs only some numbers, lines or rows, given by their positions from 0, in ascending order.
     pub fn only(&mut self, positions: impl IntoIterator<Item = Range<u64>>) -> &mut Command {
-        let runs: Vec<_> = positions.into_iter().filter(|run| !run.is_empty()).collect();
-        if runs.is_empty() || runs.windows(2).any(|pair| pair[0].end > pair[1].start) {
+        let ranges: Vec<_> = positions.into_iter().filter(|range| !range.is_empty()).collect();
+        if ranges.is_empty() || ranges.windows(2).any(|pair| pair[0].end > pair[1].start) {
             return self.refuse("the chosen positions are empty, overlap or are out of order");
         }
-        self.chosen = Some(runs);
+        self.chosen = Some(ranges);
         self
     }
 }

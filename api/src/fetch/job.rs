@@ -93,7 +93,7 @@ impl Job {
         let placeholders = Placeholders::of(&rows, layouts)?;
         let tasks = Tasks { client, whole, here: &here, placeholders, is_of_calls };
         let provenance = Provenance::of(client, whole)?;
-        let done = client.tasks_in(whole, &|run| run.state == TaskState::Done)?;
+        let done = client.tasks_in(whole, &|range| range.state == TaskState::Done)?;
         let done_count: u64 = done.iter().map(|range| range.end - range.start).sum();
 
         let _locks = lock_records(&here, layouts, &summary.name);

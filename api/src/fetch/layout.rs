@@ -357,7 +357,7 @@ impl<'a> Placeholders<'a> {
             tasks.header().map(|it| used_columns(&Columns::of(it), &names)).transpose()?;
         let current_folder = std::env::current_dir().unwrap_or_default();
         let places = Placeholders { tasks, options, has_dir, current_folder };
-        let values = places.values(0, tasks.origins.first().map_or(0, |run| run.start)).values;
+        let values = places.values(0, tasks.origins.first().map_or(0, |range| range.start)).values;
         if let Some(name) =
             names.iter().find(|name| values.places_in(format!("{{{name}}}").as_bytes()).is_empty())
         {

@@ -7,8 +7,8 @@ use proto::limits::TASKS_PER_JOB;
 
 use crate::error::{Error, Result};
 
-/// The maximum number of separate runs in a list. They must fit into a job description.
-const RUNS: u64 = 400_000;
+/// The maximum number of separate ranges in a list. They must fit into a job description.
+const RANGES: u64 = 400_000;
 
 /// The value of `--array`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl Numbers {
         let numbers = Numbers::named("the tasks", text)?;
         numbers
             .at_most
-            .map_or_else(|| numbers.runs(0), |_| Err(numbers.wrong("% has no meaning here")))
+            .map_or_else(|| numbers.ranges(0), |_| Err(numbers.wrong("% has no meaning here")))
     }
 
     fn named(name: &str, text: &str) -> Result<Numbers> {
@@ -56,15 +56,15 @@ impl Numbers {
         self.parts.iter().map(|(array, _)| array.first).min().unwrap_or(0)
     }
 
-    /// Returns the numbers minus `base`, as ascending runs.
-    pub(crate) fn runs(&self, base: u64) -> Result<Vec<Range<u64>>> {
+    /// Returns the numbers minus `base`, as ascending ranges.
+    pub(crate) fn ranges(&self, base: u64) -> Result<Vec<Range<u64>>> {
         let mut all = Vec::new();
         for &(Array { first, step }, count) in &self.parts {
             let (first, (pieces, length)) =
                 (first - base, if step == 1 { (1, count) } else { (count, 1) });
-            if all.len() as u64 + pieces > RUNS {
+            if all.len() as u64 + pieces > RANGES {
                 return Err(
-                    self.wrong(&format!("a list has at most {RUNS} separate numbers or ranges"))
+                    self.wrong(&format!("a list has at most {RANGES} separate numbers or ranges"))
                 );
             }
             if first + (count - 1) * step >= TASKS_PER_JOB {
@@ -74,18 +74,18 @@ impl Numbers {
             }
             all.extend((0..pieces).map(|at| first + at * step..first + at * step + length));
         }
-        all.sort_by_key(|run| run.start);
-        let mut runs: Vec<Range<u64>> = Vec::new();
-        for run in all {
-            match runs.last_mut() {
-                Some(last) if last.end > run.start => {
-                    return Err(self.wrong(&format!("{} is there twice", run.start + base)));
+        all.sort_by_key(|range| range.start);
+        let mut ranges: Vec<Range<u64>> = Vec::new();
+        for range in all {
+            match ranges.last_mut() {
+                Some(last) if last.end > range.start => {
+                    return Err(self.wrong(&format!("{} is there twice", range.start + base)));
                 }
-                Some(last) if last.end == run.start => last.end = run.end,
-                _ => runs.push(run),
+                Some(last) if last.end == range.start => last.end = range.end,
+                _ => ranges.push(range),
             }
         }
-        Ok(runs)
+        Ok(ranges)
     }
 
     fn wrong(&self, why: &str) -> Error {
@@ -129,7 +129,7 @@ mod tests {
         assert_eq!(array("10-19:5"), Some((10, 5, 2)));
         assert_eq!(array("1-4294967296"), Some((1, 1, TASKS_PER_JOB)));
         assert_eq!(
-            Numbers::parse("50,1-7:3, 2").unwrap().runs(0).unwrap(),
+            Numbers::parse("50,1-7:3, 2").unwrap().ranges(0).unwrap(),
             [1..3, 4..5, 7..8, 50..51]
         );
     }
@@ -151,7 +151,7 @@ mod tests {
             ("0-18446744073709551615", "at most 4294967296 tasks"),
         ] {
             let error =
-                format!("{:?}", Numbers::parse(text).and_then(|it| it.runs(0)).unwrap_err());
+                format!("{:?}", Numbers::parse(text).and_then(|it| it.ranges(0)).unwrap_err());
             assert!(error.contains(why), "{text}: {error}");
         }
     }

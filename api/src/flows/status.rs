@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::Lineage;
-use client::logic::answers::OutcomeRun;
+use client::logic::answers::OutcomeRange;
 use proto::flow::{Outcome, Report, Skip, TaskAddress};
 use proto::status::{Cause, TaskState};
 use schemars::JsonSchema;
@@ -100,7 +100,7 @@ struct Findings {
 }
 
 struct JobOutcomes {
-    runs: Vec<OutcomeRun>,
+    ranges: Vec<OutcomeRange>,
     reports: BTreeMap<u64, Report>,
 }
 
@@ -172,7 +172,7 @@ impl RunReader {
 
     fn outcomes(&self, job: &Lineage, reads_reports: bool) -> Result<JobOutcomes> {
         let client = self.cluster.client();
-        let runs = Outcomes::of_whole(client, job, 0..job.task_count()).collect::<Result<_>>()?;
+        let ranges = Outcomes::of_whole(client, job, 0..job.task_count()).collect::<Result<_>>()?;
         let mut reports = BTreeMap::new();
         if reads_reports {
             each_result(client, job, |task, result| {
@@ -182,7 +182,7 @@ impl RunReader {
                 Ok(())
             })?;
         }
-        Ok(JobOutcomes { runs, reports })
+        Ok(JobOutcomes { ranges, reports })
     }
 
     fn step_status(
@@ -215,7 +215,8 @@ impl RunReader {
                     u64::from(!step.is_temporary && unsplit_rows.insert(&task.title));
                 continue;
             };
-            let run = &outcomes.runs[outcomes.runs.partition_point(|run| run.tasks.end <= number)];
+            let range = &outcomes.ranges
+                [outcomes.ranges.partition_point(|range| range.tasks.end <= number)];
             let report = outcomes.reports.get(&number).unwrap_or(&plain);
             let row = |reason| FlowRow {
                 step: step.name.clone(),
@@ -223,14 +224,14 @@ impl RunReader {
                 reason,
                 task: Some(format!("{job}/{number}")),
             };
-            let failure = || row(failure_text(run.exit_code, view::Cause::of(run.cause)));
+            let failure = || row(failure_text(range.exit_code, view::Cause::of(range.cause)));
             findings.inherited.extend(report.skips.iter().cloned());
-            if report.lacks_failed && run.state == TaskState::Done {
+            if report.lacks_failed && range.state == TaskState::Done {
                 findings
                     .first_blocked
                     .get_or_insert_with(|| row("it has left out a row that had failed".into()));
             }
-            match (run.state, &report.outcome) {
+            match (range.state, &report.outcome) {
                 (TaskState::Done, Outcome::Ran) => {
                     status.done += u64::from(reads_reports || !step.has_pieces)
                 }
@@ -240,7 +241,7 @@ impl RunReader {
                     status.skipped += 1;
                     findings.skipped.push(row(reason.clone()));
                 }
-                (TaskState::Failed, _) if run.cause == Cause::InputFailed => {
+                (TaskState::Failed, _) if range.cause == Cause::InputFailed => {
                     status.blocked += u64::from(unsplit_rows.insert(&task.title));
                     findings.first_blocked.get_or_insert_with(failure);
                 }

@@ -204,17 +204,17 @@ impl Retry {
         })
     }
 
-    pub(crate) fn selects(&self, run: &client::logic::answers::OutcomeRun) -> bool {
-        let has_state = match TaskState::of(run.state) {
+    pub(crate) fn selects(&self, range: &client::logic::answers::OutcomeRange) -> bool {
+        let has_state = match TaskState::of(range.state) {
             TaskState::Failed => self.has_failed,
             state => state == TaskState::Cancelled && self.has_cancelled,
         };
-        let has_cause = match (self.cause, Cause::of(run.cause)) {
+        let has_cause = match (self.cause, Cause::of(range.cause)) {
             (None, found) => {
                 self.exit_code.is_none() || matches!(found, None | Some(Cause::Signal))
             }
             (wanted, found) => wanted == found,
         };
-        has_state && has_cause && self.exit_code.is_none_or(|it| it == run.exit_code)
+        has_state && has_cause && self.exit_code.is_none_or(|it| it == range.exit_code)
     }
 }

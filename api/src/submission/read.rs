@@ -107,12 +107,12 @@ impl Command {
         }
         let first = numbers.lowest();
         if matches!(self.tasks, Tasks::Lines(_) | Tasks::Table(_) | Tasks::List(_)) {
-            self.only(numbers.runs(0)?);
+            self.only(numbers.ranges(0)?);
         } else if let Some((array, count)) = numbers.as_array() {
             self.array(first..=first + (count - 1) * array.step).step(array.step);
         } else {
-            let runs = numbers.runs(first)?;
-            self.array(first..=first + runs.last().map_or(0, |run| run.end - 1)).only(runs);
+            let ranges = numbers.ranges(first)?;
+            self.array(first..=first + ranges.last().map_or(0, |range| range.end - 1)).only(ranges);
         }
         self.note_numbers(&text);
         Ok(())

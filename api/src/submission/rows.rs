@@ -97,7 +97,7 @@ impl Command {
 
     /// Takes over the tasks of a job that this one follows.
     pub(super) fn take_tasks(&mut self, tasks: &JobTasks) {
-        let end = tasks.origins.last().map_or(1, |run| run.end);
+        let end = tasks.origins.last().map_or(1, |range| range.end);
         let count = match &tasks.list {
             Some(list) => {
                 self.tasks = Tasks::List(Arc::clone(list));

@@ -5,9 +5,9 @@ use node::logic::network::NetworkEffect;
 use node::logic::ranges::range_of;
 use node::logic::refusal::Refusal;
 use proto::ids::{JobId, LogIndex, NodeId, RequestId};
-use proto::messages::node::{FeedBatch, FeedItem, LeaseReply, NodeRegistered, RunsUnfinished};
+use proto::messages::node::{FeedBatch, FeedItem, LeaseReply, NodeRegistered, RangesUnfinished};
 use proto::messages::session::ErrorReply;
-use proto::messages::task::TaskRun;
+use proto::messages::task::AttemptRange;
 use proto::record::{Message, Record, RecordError};
 use proto::status::{ErrorCode, FeedKind, Order, Verdict};
 use proto::time::{Duration, Instant};
@@ -60,9 +60,9 @@ impl Balancer {
                     self.on_feed(now, &batch, items_of(items).unwrap_or_default(), jobs, effects);
                 }
             }
-            RunsUnfinished::TYPE => {
-                let (_, [runs]) = record.open::<RunsUnfinished, 1>()?;
-                self.on_runs_unfinished(request, items_of(runs).unwrap_or_default());
+            RangesUnfinished::TYPE => {
+                let (_, [ranges]) = record.open::<RangesUnfinished, 1>()?;
+                self.on_ranges_unfinished(request, items_of(ranges).unwrap_or_default());
             }
             ErrorReply::TYPE => {
                 self.on_refusal(now, request, &Refusal::from_record(record)?, effects);
@@ -170,15 +170,15 @@ impl Balancer {
         self.kill(now, busy, effects);
     }
 
-    /// Orders workers to kill runs. One that misses the order gets it with its next heartbeat.
+    /// Orders workers to kill ranges. One that misses the order gets it with its next heartbeat.
     fn kill(
         &mut self,
         now: Instant,
-        mut busy: Vec<(NodeId, TaskRun)>,
+        mut busy: Vec<(NodeId, AttemptRange)>,
         effects: &mut Vec<NetworkEffect>,
     ) {
-        for (worker, run) in &busy {
-            self.stopping.expect(*worker, run.job_uuid.into(), &self.workers);
+        for (worker, range) in &busy {
+            self.stopping.expect(*worker, range.job_uuid.into(), &self.workers);
         }
         busy.sort_by_key(|(worker, _)| *worker);
         let Some(role) = self.role.as_ref().filter(|role| role.holds_lease(now)) else {
@@ -186,8 +186,11 @@ impl Balancer {
         };
         for of_worker in busy.chunk_by(|(left, _), (right, _)| left == right) {
             let Some(&(worker, _)) = of_worker.first() else { continue };
-            let kill = |(_, run): &(_, TaskRun)| TaskRun { state: Order::Kill.to_wire(), ..*run };
-            let orders: Vec<TaskRun> = of_worker.iter().map(kill).collect();
+            let kill = |(_, range): &(_, AttemptRange)| AttemptRange {
+                state: Order::Kill.to_wire(),
+                ..*range
+            };
+            let orders: Vec<AttemptRange> = of_worker.iter().map(kill).collect();
             if let Some(worker) = self.workers.get(worker) {
                 self.counters.kill_orders += orders.len() as u64;
                 effects.push(worker.notice(role.epoch, &orders));
@@ -195,27 +198,27 @@ impl Balancer {
         }
     }
 
-    fn on_runs_unfinished(&mut self, request: RequestId, again: &[TaskRun]) {
+    fn on_ranges_unfinished(&mut self, request: RequestId, again: &[AttemptRange]) {
         let Some((worker, outcomes)) = self.lost.answered(request, again) else { return };
-        for run in again {
-            let job = run.job_uuid.into();
-            match Verdict::from_wire(run.state) {
-                Some(Verdict::Larger) => self.tasks.enlarge(job, &range_of(run)),
-                Some(Verdict::LostBefore) => self.mark_overlap(job, range_of(run)),
+        for range in again {
+            let job = range.job_uuid.into();
+            match Verdict::from_wire(range.state) {
+                Some(Verdict::Larger) => self.tasks.enlarge(job, &range_of(range)),
+                Some(Verdict::LostBefore) => self.mark_overlap(job, range_of(range)),
                 _ => {}
             }
         }
         for outcome in outcomes {
             match outcome {
-                QueriedOutcome::Final(run) => {
-                    self.tasks.settle_final(run.job_uuid.into(), &range_of(&run));
-                    self.workers.judge(worker, &run, true);
+                QueriedOutcome::Final(range) => {
+                    self.tasks.settle_final(range.job_uuid.into(), &range_of(&range));
+                    self.workers.judge(worker, &range, true);
                 }
-                QueriedOutcome::Unfinished(run) => {
-                    let tasks = range_of(&run);
-                    self.workers.judge(worker, &run, false);
-                    if self.tasks.unfinished(run.job_uuid.into(), &tasks, run.attempt) {
-                        self.requeued(run.task_count);
+                QueriedOutcome::Unfinished(range) => {
+                    let tasks = range_of(&range);
+                    self.workers.judge(worker, &range, false);
+                    if self.tasks.unfinished(range.job_uuid.into(), &tasks, range.attempt) {
+                        self.requeued(range.task_count);
                     }
                 }
             }

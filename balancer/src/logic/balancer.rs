@@ -9,7 +9,7 @@ use proto::ids::{Epoch, Incarnation, NodeId, RequestId};
 use proto::messages::job::ExplainQuery;
 use proto::messages::node::{HeardList, HeardQuery, LeaseRenew, NodeRegister, WorkersSilent};
 use proto::messages::session::ErrorReply;
-use proto::messages::task::TaskRun;
+use proto::messages::task::AttemptRange;
 use proto::record::{Message, Record, RecordError, encode, set_request_id};
 use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
@@ -131,7 +131,7 @@ pub struct Counters {
     pub asked: u64,
     /// Workers that became unresponsive.
     pub silent_workers: u64,
-    /// Runs that the balancer ordered workers to kill.
+    /// Ranges that the balancer ordered workers to kill.
     pub kill_orders: u64,
     /// Recalls sent.
     pub recalls: u64,
@@ -515,17 +515,17 @@ impl Balancer {
                 // Tasks may have ended since the heartbeats.
                 let job = self.tasks.job(id)?;
                 let task_count = count.min(job.busy_count());
-                (task_count > 0).then(|| TaskRun {
+                (task_count > 0).then(|| AttemptRange {
                     first_task: job.large_busy_count(job.dispatched.keys().copied()),
                     job_uuid: id.to_wire(),
                     task_count,
-                    ..TaskRun::default()
+                    ..AttemptRange::default()
                 })
             });
-        let mut running: Vec<TaskRun> = running.collect();
+        let mut running: Vec<AttemptRange> = running.collect();
         let dealt_count =
             self.tasks.jobs().map(|(_, job)| job.busy_count()).fold(0, u64::saturating_add);
-        running.sort_by_key(|run| std::cmp::Reverse(run.task_count));
+        running.sort_by_key(|range| std::cmp::Reverse(range.task_count));
         running.truncate(RUNNING_JOBS);
         let count = |workers: usize| u32::try_from(workers).unwrap_or(u32::MAX);
         let renew = LeaseRenew {

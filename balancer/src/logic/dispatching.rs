@@ -10,7 +10,7 @@ use node::logic::network::{NetworkEffect, Peer};
 use proto::description::MemorySize;
 use proto::ids::{Epoch, NodeId};
 use proto::messages::job::JobSubmit;
-use proto::messages::task::{LocalityQuery, LocalityReply, NearRun, WorkerRequest};
+use proto::messages::task::{LocalityQuery, LocalityReply, NearRange, WorkerRequest};
 use proto::record::{Records, encode};
 use proto::time::Instant;
 
@@ -18,9 +18,9 @@ use super::balancer::{Balancer, Replan};
 use super::job_tasks::{JobTasks, PlacementPreference};
 use super::locality::{Locality, Site};
 use super::plan::{JobView, Resources, WorkerView, plan};
-use super::tasks::run_of;
+use super::tasks::attempt_range;
 use super::worker_queue::BATCH;
-use super::{DispatchState, DispatchedRun};
+use super::{DispatchState, DispatchedRange};
 
 /// The maximum number of jobs in one plan, taken from the owners in turn. A worker's prefetch
 /// window only has room for a few.
@@ -180,12 +180,12 @@ impl Balancer {
     }
 
     /// Handles a worker's reply with input locations.
-    pub(super) fn on_locality(&mut self, reply: &LocalityReply, runs: &[NearRun]) {
+    pub(super) fn on_locality(&mut self, reply: &LocalityReply, ranges: &[NearRange]) {
         let Some(job) = self.tasks.jobs.get_mut(&reply.job_uuid.into()) else { return };
         let range = |first: u64, count: u64| first..first.saturating_add(count);
-        let runs =
-            runs.iter().map(|it| (it.machine_uuid.into(), range(it.first_task, it.task_count)));
-        if job.near.answered(&range(reply.first_task, reply.task_count), runs) {
+        let ranges =
+            ranges.iter().map(|it| (it.machine_uuid.into(), range(it.first_task, it.task_count)));
+        if job.near.answered(&range(reply.first_task, reply.task_count), ranges) {
             self.replan = Replan::Everyone;
         }
     }
@@ -275,7 +275,7 @@ impl Balancer {
         let batch_size = job.batch_size;
         let sequence = if job.second_memory_bytes > 0 { size.mark(sequence) } else { sequence };
         let may_hand_back = self.may_hand_back(now, job, size, dispatch.worker);
-        // The mark of a possible overlap holds for a whole run.
+        // The mark of a possible overlap holds for a whole range.
         let has_marked = job.may_overlap.iter().any(|tasks| !job.waiting.within(&tasks).is_empty());
         let longest_run = if has_marked { 1 } else { u64::MAX };
         let shunned = Some(dispatch.worker).filter(|worker| {
@@ -292,7 +292,7 @@ impl Balancer {
         while left > 0 {
             // Moved tasks have attempts from another group, whose epochs may be higher than this
             // group's.
-            let entry = |tasks: &Range<u64>, locality: Locality, moved: Epoch| DispatchedRun {
+            let entry = |tasks: &Range<u64>, locality: Locality, moved: Epoch| DispatchedRange {
                 end: tasks.end,
                 attempt: (role.epoch.max(moved).0 << 32) | sequence,
                 worker: dispatch.worker,
@@ -334,7 +334,11 @@ impl Balancer {
             if let Some(record) = request_of(&job.record, request) {
                 effects.push(NetworkEffect::Send { to: Peer::Inbound(worker.peer), record });
             }
-            orders.extend(self.older.order_for(run_of(dispatch.job, &tasks, dispatched.attempt)));
+            orders.extend(self.older.order_for(attempt_range(
+                dispatch.job,
+                &tasks,
+                dispatched.attempt,
+            )));
         }
         if !orders.is_empty() {
             effects.push(worker.notice(role.epoch, &orders));

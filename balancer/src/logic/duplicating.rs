@@ -8,7 +8,7 @@ use node::logic::network::NetworkEffect;
 use node::logic::ranges::range_of;
 use proto::description::MemorySize;
 use proto::ids::{JobId, NodeId};
-use proto::messages::task::TaskRun;
+use proto::messages::task::AttemptRange;
 use proto::status::Order;
 use proto::time::Instant;
 
@@ -16,7 +16,7 @@ use super::DispatchState;
 use super::balancer::Balancer;
 use super::job_tasks::{JobTasks, TaskStatus};
 use super::plan::Dispatch;
-use super::tasks::run_of;
+use super::tasks::attempt_range;
 use super::worker_queue::BATCH;
 use super::workers::RunningTask;
 
@@ -53,20 +53,20 @@ impl Balancer {
         &mut self,
         now: Instant,
         winner: NodeId,
-        run: &TaskRun,
+        range: &AttemptRange,
         effects: &mut Vec<NetworkEffect>,
     ) {
-        let id: JobId = run.job_uuid.into();
+        let id: JobId = range.job_uuid.into();
         let Some(stragglers) = self.tasks.jobs.get_mut(&id).and_then(|it| it.stragglers.as_mut())
         else {
             return;
         };
         let epoch = self.role.as_ref().filter(|role| role.holds_lease(now)).map(|role| role.epoch);
-        for (task, attempts) in stragglers.duplicated.extract_if(range_of(run), |_, _| true) {
+        for (task, attempts) in stragglers.duplicated.extract_if(range_of(range), |_, _| true) {
             for (loser, attempt) in attempts.into_iter().filter(|(it, _)| *it != winner) {
-                let kill = TaskRun {
+                let kill = AttemptRange {
                     state: Order::Kill.to_wire(),
-                    ..run_of(id, &(task..task + 1), attempt)
+                    ..attempt_range(id, &(task..task + 1), attempt)
                 };
                 if let (Some(worker), Some(epoch)) = (self.workers.get(loser), epoch) {
                     self.counters.kill_orders += 1;

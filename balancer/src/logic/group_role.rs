@@ -277,7 +277,7 @@ impl GroupRole {
     pub(super) fn listed(&mut self, now: Instant, worker: NodeId, epoch: Epoch) {
         let Some(grace) = &mut self.grace else { return };
         let is_barred = grace.barrier.is_some_and(|barrier| epoch >= barrier);
-        // An earlier inventory does not count, because its runs of unknown jobs were discarded.
+        // An earlier inventory does not count, because its ranges of unknown jobs were discarded.
         let counts = is_barred && grace.known_at.is_some_and(|at| now > at);
         // While workers still find this balancer, the missing ones may be as alive as these.
         if counts && grace.listed.insert(worker) && grace.listed.len() as u64 <= self.worker_count {
@@ -292,7 +292,7 @@ impl GroupRole {
     /// `known`.
     ///
     /// The period only runs while `is_known` is true, that is, while all affected grants are known.
-    /// Before that, the balancer discards listed runs of unknown jobs.
+    /// Before that, the balancer discards listed ranges of unknown jobs.
     pub(super) fn end_grace(
         &mut self,
         now: Instant,

@@ -11,7 +11,7 @@ use proto::ids::{JobId, NodeId};
 use proto::time::Instant;
 
 use super::balancer::{Balancer, Replan};
-use super::dispatched_runs::DispatchState;
+use super::dispatched_ranges::DispatchState;
 
 impl Balancer {
     pub(super) fn is_in_place(&self, job: JobId) -> bool {

@@ -12,7 +12,7 @@ use node::logic::ranges::range_of;
 use proto::ids::{Epoch, JobId, NodeId};
 use proto::messages::session::ErrorReply;
 use proto::messages::task::{
-    LocalityReply, NearRun, TaskFree, TaskReturned, TaskRun, TaskSettled, WorkerHeartbeat,
+    AttemptRange, LocalityReply, NearRange, TaskFree, TaskReturned, TaskSettled, WorkerHeartbeat,
     WorkerHeartbeatReply, WorkerResources,
 };
 use proto::messages::telemetry::TelemetryStatus;
@@ -23,12 +23,12 @@ use proto::wire::{bytes_of, items_of};
 
 use super::amounts::Amounts;
 use super::balancer::{Balancer, Replan, refuse};
-use super::dispatched_runs::is_busy;
+use super::dispatched_ranges::is_busy;
 use super::locality::Locality;
-use super::tasks::run_of;
+use super::tasks::attempt_range;
 use super::trials::RunEnd;
 use super::workers::HeartbeatOrigin;
-use super::{DispatchState, DispatchedRun};
+use super::{DispatchState, DispatchedRange};
 
 /// The maximum number of kill orders in one reply (about 64 KiB). The reply to the next heartbeat
 /// carries the rest.
@@ -52,9 +52,9 @@ impl Balancer {
         self.tasks.index.changed.insert(worker);
         match record.message_type() {
             WorkerHeartbeat::TYPE => {
-                let (heartbeat, [runs]) = record.open::<WorkerHeartbeat, 1>()?;
-                let runs = items_of::<TaskRun>(runs).unwrap_or_default();
-                self.on_heartbeat(now, sender, peer, &heartbeat, runs, effects);
+                let (heartbeat, [ranges]) = record.open::<WorkerHeartbeat, 1>()?;
+                let ranges = items_of::<AttemptRange>(ranges).unwrap_or_default();
+                self.on_heartbeat(now, sender, peer, &heartbeat, ranges, effects);
             }
             WorkerResources::TYPE => {
                 let (_, [resources]) = record.open::<WorkerResources, 1>()?;
@@ -67,40 +67,40 @@ impl Balancer {
                 self.workers.set_status(worker, record.open::<TelemetryStatus, 1>()?.1[0]);
             }
             TaskFree::TYPE => {
-                let (free, [runs]) = record.open::<TaskFree, 1>()?;
-                self.on_free(now, worker, &free, items_of(runs).unwrap_or_default());
+                let (free, [ranges]) = record.open::<TaskFree, 1>()?;
+                self.on_free(now, worker, &free, items_of(ranges).unwrap_or_default());
             }
             TaskSettled::TYPE => {
-                let (_, [runs]) = record.open::<TaskSettled, 1>()?;
-                for run in items_of::<TaskRun>(runs).unwrap_or_default() {
-                    match Verdict::from_wire(run.state) {
+                let (_, [ranges]) = record.open::<TaskSettled, 1>()?;
+                for range in items_of::<AttemptRange>(ranges).unwrap_or_default() {
+                    match Verdict::from_wire(range.state) {
                         Some(Verdict::Final) => {
-                            self.kill_losers(now, worker, run, effects);
-                            self.tasks.settle_final(run.job_uuid.into(), &range_of(run));
+                            self.kill_losers(now, worker, range, effects);
+                            self.tasks.settle_final(range.job_uuid.into(), &range_of(range));
                         }
-                        Some(Verdict::Again) => self.on_retry(now, worker, run),
+                        Some(Verdict::Again) => self.on_retry(now, worker, range),
                         Some(Verdict::Larger) => {
-                            self.tasks.enlarge(run.job_uuid.into(), &range_of(run));
-                            self.on_again(run);
+                            self.tasks.enlarge(range.job_uuid.into(), &range_of(range));
+                            self.on_again(range);
                         }
                         Some(Verdict::LostBefore) | None => {}
                     }
                 }
             }
             TaskReturned::TYPE => {
-                let (_, [runs]) = record.open::<TaskReturned, 1>()?;
+                let (_, [ranges]) = record.open::<TaskReturned, 1>()?;
                 if !self.workers.recall_answered(now, worker) {
                     // The worker rejected the tasks, and its next heartbeat gives the reason. Pause
                     // it until then, or the same tasks would bounce back and forth.
                     self.workers.pause(worker);
                 }
-                items_of::<TaskRun>(runs).unwrap_or_default().iter().for_each(|run| {
-                    self.on_again(run);
+                items_of::<AttemptRange>(ranges).unwrap_or_default().iter().for_each(|range| {
+                    self.on_again(range);
                 });
             }
             LocalityReply::TYPE => {
-                let (reply, [runs]) = record.open::<LocalityReply, 1>()?;
-                self.on_locality(&reply, items_of::<NearRun>(runs).unwrap_or_default());
+                let (reply, [ranges]) = record.open::<LocalityReply, 1>()?;
+                self.on_locality(&reply, items_of::<NearRange>(ranges).unwrap_or_default());
             }
             ErrorReply::TYPE => {
                 let (error, _) = record.open::<ErrorReply, 2>()?;
@@ -116,23 +116,23 @@ impl Balancer {
         Ok(())
     }
 
-    /// Requeues a run. Returns false if another attempt has taken its place.
-    fn on_again(&mut self, run: &TaskRun) -> bool {
-        let is_requeued = self.tasks.again(run.job_uuid.into(), &range_of(run), run.attempt);
+    /// Requeues a range. Returns false if another attempt has taken its place.
+    fn on_again(&mut self, range: &AttemptRange) -> bool {
+        let is_requeued = self.tasks.again(range.job_uuid.into(), &range_of(range), range.attempt);
         if is_requeued {
-            self.requeued(run.task_count);
+            self.requeued(range.task_count);
         }
         is_requeued
     }
 
-    /// Requeues a run whose attempt has ended, for another worker than this one.
-    fn on_retry(&mut self, now: Instant, worker: NodeId, run: &TaskRun) {
-        if self.on_again(run)
+    /// Requeues a range whose attempt has ended, for another worker than this one.
+    fn on_retry(&mut self, now: Instant, worker: NodeId, range: &AttemptRange) {
+        if self.on_again(range)
             && !self.workers.is_leaving(worker)
-            && let Some(job) = self.tasks.jobs.get_mut(&run.job_uuid.into())
+            && let Some(job) = self.tasks.jobs.get_mut(&range.job_uuid.into())
         {
-            job.trials.note_failure(worker, range_of(run));
-            self.tasks.delay_retry(now, run.job_uuid.into(), &range_of(run));
+            job.trials.note_failure(worker, range_of(range));
+            self.tasks.delay_retry(now, range.job_uuid.into(), &range_of(range));
         }
     }
 
@@ -142,7 +142,7 @@ impl Balancer {
         sender: &Sender,
         peer: Inbound,
         heartbeat: &WorkerHeartbeat,
-        runs: &[TaskRun],
+        ranges: &[AttemptRange],
         effects: &mut Vec<NetworkEffect>,
     ) {
         self.counters.heartbeats += 1;
@@ -171,17 +171,17 @@ impl Balancer {
         let mut orders = Vec::new();
         if knows_group {
             let foreign_count = usize::try_from(heartbeat.foreign_count).unwrap_or(usize::MAX);
-            let own = runs.split_at(runs.len().saturating_sub(foreign_count));
+            let own = ranges.split_at(ranges.len().saturating_sub(foreign_count));
             self.workers.note_running(now, worker, own.0, &self.tasks);
             if self.may_dispatch(now) {
                 // Before the inventory, which then records the first attempts as twins.
                 self.duplicate_stragglers(now, worker, effects);
             }
             self.tasks.limits.listed(worker, |job| {
-                let of_job = runs.iter().filter(|run| run.job_uuid == job.to_wire());
+                let of_job = ranges.iter().filter(|range| range.job_uuid == job.to_wire());
                 of_job
-                    .filter(|run| is_busy(run))
-                    .fold(0, |sum, run| run.task_count.saturating_add(sum))
+                    .filter(|range| is_busy(range))
+                    .fold(0, |sum, range| range.task_count.saturating_add(sum))
             });
             self.stopping.listed(worker, heartbeat.deal_echo, own, &self.tasks, &self.workers);
             let listed;
@@ -192,7 +192,7 @@ impl Balancer {
                 orders.extend(self.time_limits(worker));
             }
             self.tasks.index.changed.insert(worker);
-            self.older.listed(now, worker, runs, &self.tasks);
+            self.older.listed(now, worker, ranges, &self.tasks);
             self.miss(worker, heartbeat.deal_echo, &listed);
             let is_ours = self.workers.is_ours(worker) && heartbeat.slot_count > 0;
             if is_ours && let Some(role) = self.role.as_mut() {
@@ -213,50 +213,52 @@ impl Balancer {
 
     /// Returns the present time limits of the jobs that a worker runs. They are repeated with each
     /// heartbeat, so no change is missed, whichever balancer has dispatched a task.
-    fn time_limits(&self, worker: NodeId) -> impl Iterator<Item = TaskRun> {
+    fn time_limits(&self, worker: NodeId) -> impl Iterator<Item = AttemptRange> {
         let known = if self.workers.reads(worker, 5) { self.workers.get(worker) } else { None };
         let jobs = BTreeSet::from_iter(known.into_iter().flat_map(|known| &known.running));
         jobs.into_iter().filter_map(|id| {
-            Some(TaskRun {
+            Some(AttemptRange {
                 job_uuid: id.to_wire(),
                 first_task: self.tasks.job(*id)?.time_limit?.as_micros(),
                 state: Order::TimeLimit.to_wire(),
-                ..TaskRun::default()
+                ..AttemptRange::default()
             })
         })
     }
 
-    /// Adopts the runs that a worker lists: this group's runs, and foreign runs whose range has
+    /// Adopts the ranges that a worker lists: this group's ranges, and foreign ranges whose range has
     /// moved here. Returns the listed tasks by job and attempt, and the kill orders.
     fn take_inventory(
         &mut self,
         now: Instant,
         worker: NodeId,
-        (own, foreign): (&[TaskRun], &[TaskRun]),
-    ) -> (BTreeMap<(JobId, u64), RangeSet>, Vec<TaskRun>) {
+        (own, foreign): (&[AttemptRange], &[AttemptRange]),
+    ) -> (BTreeMap<(JobId, u64), RangeSet>, Vec<AttemptRange>) {
         let may_order = self.may_dispatch(now);
         let mut listed: BTreeMap<(JobId, u64), RangeSet> = BTreeMap::new();
         let mut orders = Vec::new();
         let mut others = Vec::new();
-        let foreign = foreign.iter().map(|run| (run, false));
-        for (run, is_own) in own.iter().map(|run| (run, true)).chain(foreign) {
-            let job = run.job_uuid.into();
-            let tasks = range_of(run);
-            listed.entry((job, run.attempt)).or_default().insert(tasks.clone());
-            let stage = if is_busy(run) { DispatchState::Busy } else { DispatchState::Free };
+        let foreign = foreign.iter().map(|range| (range, false));
+        for (range, is_own) in own.iter().map(|range| (range, true)).chain(foreign) {
+            let job = range.job_uuid.into();
+            let tasks = range_of(range);
+            listed.entry((job, range.attempt)).or_default().insert(tasks.clone());
+            let stage = if is_busy(range) { DispatchState::Busy } else { DispatchState::Free };
             let mut pieces = vec![tasks.clone()];
             if !is_own {
                 let [here, elsewhere] = self.tasks.granted_of(job, &tasks);
                 pieces = here;
                 if stage == DispatchState::Busy {
-                    others.extend(elsewhere.iter().map(|tasks| run_of(job, tasks, run.attempt)));
+                    others.extend(
+                        elsewhere.iter().map(|tasks| attempt_range(job, tasks, range.attempt)),
+                    );
                 }
             }
             let mut superseded = Vec::new();
             for piece in pieces {
                 let end = piece.end;
-                let attempt = run.attempt;
-                let held = DispatchedRun {
+                let attempt = range.attempt;
+                let held = DispatchedRange {
                     end,
                     attempt,
                     worker,
@@ -264,9 +266,9 @@ impl Balancer {
                     stage,
                     locality: Locality::Any,
                 };
-                let rest = self.tasks.adopt(job, &piece, held, TaskState::from_wire(run.state));
+                let rest = self.tasks.adopt(job, &piece, held, TaskState::from_wire(range.state));
                 superseded.extend(rest.superseded);
-                others.extend(rest.twins.iter().map(|tasks| run_of(job, tasks, attempt)));
+                others.extend(rest.twins.iter().map(|tasks| attempt_range(job, tasks, attempt)));
             }
             // Do not kill ended tasks: the masters decide which outcome came first. But if the
             // job has ended or they are cancelled, the worker may drop outputs that wait for storage.
@@ -276,9 +278,9 @@ impl Balancer {
                 superseded = job.cancelled.within(&tasks);
             }
             if may_order && orders.len() < ORDERS {
-                orders.extend(superseded.iter().map(|piece| TaskRun {
+                orders.extend(superseded.iter().map(|piece| AttemptRange {
                     state: Order::Kill.to_wire(),
-                    ..run_of(job, piece, run.attempt)
+                    ..attempt_range(job, piece, range.attempt)
                 }));
             }
         }
@@ -286,7 +288,8 @@ impl Balancer {
         let over = self.workers.set_foreign(worker, others, |job| tasks.job(job).is_some());
         if may_order {
             let capacity = ORDERS.saturating_sub(orders.len());
-            let kill = |run: &TaskRun| TaskRun { state: Order::Kill.to_wire(), ..*run };
+            let kill =
+                |range: &AttemptRange| AttemptRange { state: Order::Kill.to_wire(), ..*range };
             orders.extend(over.iter().take(capacity).map(kill));
         }
         self.counters.kill_orders += orders.len() as u64;
@@ -325,18 +328,18 @@ impl Balancer {
         }
     }
 
-    fn on_free(&mut self, now: Instant, worker: NodeId, free: &TaskFree, runs: &[TaskRun]) {
-        let total = runs.iter().fold(0u64, |sum, run| sum.saturating_add(run.task_count));
+    fn on_free(&mut self, now: Instant, worker: NodeId, free: &TaskFree, ranges: &[AttemptRange]) {
+        let total = ranges.iter().fold(0u64, |sum, range| sum.saturating_add(range.task_count));
         self.replan = self.replan.and_worker(worker);
         let mut is_measure = false;
-        for run in runs {
-            let id = run.job_uuid.into();
-            let freed = self.tasks.free(id, &range_of(run), run.attempt);
-            if freed < run.task_count {
-                self.workers.foreign_ended(worker, run);
+        for range in ranges {
+            let id = range.job_uuid.into();
+            let freed = self.tasks.free(id, &range_of(range), range.attempt);
+            if freed < range.task_count {
+                self.workers.foreign_ended(worker, range);
             }
             let Some(job) = self.tasks.jobs.get_mut(&id) else { continue };
-            let end = match TaskState::from_wire(run.state) {
+            let end = match TaskState::from_wire(range.state) {
                 Some(TaskState::Done) => RunEnd::Done,
                 // The task needs more memory, which says nothing about its worker.
                 Some(TaskState::Queued) => continue,
@@ -345,11 +348,11 @@ impl Balancer {
                     job.refused_by.insert(worker);
                     continue;
                 }
-                _ if !job.cancelled.within(&range_of(run)).is_empty() => continue,
+                _ if !job.cancelled.within(&range_of(range)).is_empty() => continue,
                 _ => RunEnd::Failed,
             };
             if end == RunEnd::Done {
-                self.tasks.makers.note(id, range_of(run), worker);
+                self.tasks.makers.note(id, range_of(range), worker);
             }
             if end == RunEnd::Done
                 && let Some(stragglers) = job.stragglers.as_mut()
@@ -359,14 +362,14 @@ impl Balancer {
             is_measure |= end == RunEnd::Done || job.trials.failed_count() >= MEASURED_FAILURES;
             // An attempt that was killed, or that a stop interrupted, says nothing about its worker.
             if freed > 0 && (end == RunEnd::Done || !self.workers.is_leaving(worker)) {
-                job.trials.compare(worker, end, range_of(run));
+                job.trials.compare(worker, end, range_of(range));
                 self.record_end(now, worker, id, end, freed);
             }
         }
-        // All runs in one record belong to the same job.
+        // All ranges in one record belong to the same job.
         if is_measure
-            && let Some(run) = runs.first()
-            && self.tasks.measure(run.job_uuid.into(), free.busy_us as f64 / total as f64)
+            && let Some(range) = ranges.first()
+            && self.tasks.measure(range.job_uuid.into(), free.busy_us as f64 / total as f64)
         {
             self.replan = Replan::Everyone;
         }

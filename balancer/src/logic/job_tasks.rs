@@ -10,7 +10,7 @@ use proto::ids::{Epoch, JobId, LogIndex, MachineId, NodeId};
 use proto::time::Duration;
 use proto::time::Instant;
 
-use super::dispatched_runs::{DispatchState, DispatchedRun};
+use super::dispatched_ranges::{DispatchState, DispatchedRange};
 use super::locality::{InputLocality, Locality, Site};
 use super::moved::Moves;
 use super::owners::Standing;
@@ -95,8 +95,8 @@ pub struct JobTasks {
     pub(super) cancelled: RangeSet,
     /// The ranges that moved here from another group.
     pub(super) moves: Moves,
-    /// The dispatched runs that are not settled, by first task.
-    pub(super) dispatched: BTreeMap<u64, DispatchedRun>,
+    /// The dispatched ranges that are not settled, by first task.
+    pub(super) dispatched: BTreeMap<u64, DispatchedRange>,
     /// The number of tasks in `dispatched` that occupy or wait for a slot.
     pub(super) busy_count: u64,
     /// The number of the job's last dispatch.
@@ -130,7 +130,7 @@ pub enum TaskStatus {
     Unknown,
     /// The task waits for dispatch.
     Waiting,
-    Dispatched(DispatchedRun),
+    Dispatched(DispatchedRange),
     /// The task has an outcome.
     Settled,
 }
@@ -249,7 +249,7 @@ impl JobTasks {
         if self.second_memory_bytes == 0 { MemorySize::First } else { MemorySize::of(attempt) }
     }
 
-    /// Counts the busy tasks of the second size in the dispatched runs that begin with these tasks.
+    /// Counts the busy tasks of the second size in the dispatched ranges that begin with these tasks.
     pub(super) fn large_busy_count(&self, firsts: impl Iterator<Item = u64>) -> u64 {
         if self.second_memory_bytes == 0 {
             return 0;
@@ -260,11 +260,11 @@ impl JobTasks {
         )
     }
 
-    /// Counts the busy batches in the dispatched runs that begin with these tasks.
+    /// Counts the busy batches in the dispatched ranges that begin with these tasks.
     pub(super) fn busy_batches(&self, firsts: impl Iterator<Item = u64>) -> u64 {
-        let runs = firsts.filter_map(|first| self.dispatched.get_key_value(&first));
-        let busy = runs.filter(|(_, run)| run.stage == DispatchState::Busy);
-        busy.map(|(first, run)| self.batches_of(run.end - first)).sum()
+        let ranges = firsts.filter_map(|first| self.dispatched.get_key_value(&first));
+        let busy = ranges.filter(|(_, range)| range.stage == DispatchState::Busy);
+        busy.map(|(first, range)| self.batches_of(range.end - first)).sum()
     }
 
     pub(super) fn batches_of(&self, task_count: u64) -> u64 {
@@ -325,8 +325,8 @@ impl JobTasks {
         range.start.min(self.task_count)..range.end.min(self.task_count)
     }
 
-    /// Returns the parts of dispatched runs that overlap `range`, in order.
-    pub(super) fn overlaps(&self, range: &Range<u64>) -> Vec<(Range<u64>, DispatchedRun)> {
+    /// Returns the parts of dispatched ranges that overlap `range`, in order.
+    pub(super) fn overlaps(&self, range: &Range<u64>) -> Vec<(Range<u64>, DispatchedRange)> {
         let before = self.dispatched.range(..range.start).next_back().map(|(&first, _)| first);
         self.dispatched
             .range(before.unwrap_or(range.start)..range.end.max(range.start))

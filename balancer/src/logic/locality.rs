@@ -103,26 +103,26 @@ impl InputLocality {
     pub(super) fn answered(
         &mut self,
         tasks: &Range<u64>,
-        runs: impl Iterator<Item = (MachineId, Range<u64>)>,
+        ranges: impl Iterator<Item = (MachineId, Range<u64>)>,
     ) -> bool {
         if self.asked.take_if(|asked| asked.first == tasks.start).is_none() {
             return false;
         }
         self.asked_to = tasks.end;
         let mut is_any = false;
-        for (machine, run) in runs {
-            let run = run.start.max(tasks.start)..run.end.min(tasks.end);
-            is_any |= !run.is_empty();
-            self.sites.entry(Site::Machine(machine)).or_default().insert(run);
+        for (machine, range) in ranges {
+            let range = range.start.max(tasks.start)..range.end.min(tasks.end);
+            is_any |= !range.is_empty();
+            self.sites.entry(Site::Machine(machine)).or_default().insert(range);
         }
         self.is_over = !is_any;
         true
     }
 
     /// Records the workers that have made the inputs of some tasks.
-    pub(super) fn add_makers(&mut self, runs: impl Iterator<Item = (NodeId, Range<u64>)>) {
-        runs.for_each(|(worker, run)| {
-            self.sites.entry(Site::Worker(worker)).or_default().insert(run)
+    pub(super) fn add_makers(&mut self, ranges: impl Iterator<Item = (NodeId, Range<u64>)>) {
+        ranges.for_each(|(worker, range)| {
+            self.sites.entry(Site::Worker(worker)).or_default().insert(range)
         });
     }
 
@@ -181,13 +181,13 @@ impl InputLocality {
 /// Removes the first waiting tasks of `tasks`, at most `limit`, from both sets. Also drops the
 /// earlier entries of `tasks`, which no longer wait.
 fn take_waiting(tasks: &mut RangeSet, waiting: &mut Waiting, limit: u64) -> Option<Range<u64>> {
-    while let Some(run) = tasks.first() {
-        let Some(open) = waiting.first_open_within(&run) else {
-            tasks.remove(run);
+    while let Some(range) = tasks.first() {
+        let Some(open) = waiting.first_open_within(&range) else {
+            tasks.remove(range);
             continue;
         };
         let taken = open.start..open.end.min(open.start.saturating_add(limit));
-        tasks.remove(run.start..taken.end);
+        tasks.remove(range.start..taken.end);
         waiting.remove(&taken);
         return Some(taken);
     }
@@ -215,8 +215,8 @@ mod tests {
         assert_eq!(near.question(Instant(6), &waiting, 20), None, "it is asked");
         assert_eq!(near.held_until(Instant(6)), Some(Instant(5) + TIMEOUT));
         assert_eq!(near.count(Site::Machine(HERE)), None);
-        let runs = [(HERE, 0..4), (THERE, 2..6), (THERE, 10..99)];
-        assert!(near.answered(&(0..20), runs.into_iter()));
+        let ranges = [(HERE, 0..4), (THERE, 2..6), (THERE, 10..99)];
+        assert!(near.answered(&(0..20), ranges.into_iter()));
         assert!(!near.answered(&(0..20), std::iter::empty()), "once is enough");
         assert_eq!(near.held_until(Instant(6)), None);
         assert_eq!(

@@ -11,7 +11,7 @@ pub mod amounts;
 mod answers;
 mod balancer;
 mod contest;
-mod dispatched_runs;
+mod dispatched_ranges;
 mod dispatching;
 mod duplicating;
 pub mod explain;
@@ -49,7 +49,7 @@ mod worker_queue;
 mod workers;
 
 pub use self::balancer::{Balancer, BalancerParams, Counters, Event, MASTER_LINK};
-pub use self::dispatched_runs::{DispatchState, DispatchedRun};
+pub use self::dispatched_ranges::{DispatchState, DispatchedRange};
 pub use self::fitness::SickWorker;
 pub use self::group_role::RENEW_INTERVAL;
 pub use self::workers::WORKER_TIMEOUT;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use proto::ids::NodeId;
-use proto::messages::task::TaskRun;
+use proto::messages::task::AttemptRange;
 use proto::status::Order;
 use proto::time::Instant;
 
-use super::dispatched_runs::DispatchState;
+use super::dispatched_ranges::DispatchState;
 use super::job_tasks::TaskStatus;
-use super::tasks::{Tasks, run_of};
+use super::tasks::{Tasks, attempt_range};
 use super::workers::{RunningTask, Workers};
 
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(super) struct Preemptions {
 
 impl Preemptions {
     /// Returns the orders to repeat with a worker's heartbeat.
-    pub(super) fn orders_for(&self, worker: NodeId) -> impl Iterator<Item = TaskRun> {
+    pub(super) fn orders_for(&self, worker: NodeId) -> impl Iterator<Item = AttemptRange> {
         let from_worker = self.leaving.range((worker, RunningTask::default())..);
         from_worker.take_while(move |(node, _)| *node == worker).map(|(_, task)| order(*task))
     }
@@ -41,12 +41,15 @@ impl Preemptions {
 }
 
 pub(super) fn has_slot(tasks: &Tasks, worker: NodeId, (id, task, attempt): RunningTask) -> bool {
-    let Some(TaskStatus::Dispatched(run)) = tasks.job(id).map(|job| job.place(task)) else {
+    let Some(TaskStatus::Dispatched(range)) = tasks.job(id).map(|job| job.place(task)) else {
         return false;
     };
-    (run.worker, run.attempt, run.stage) == (worker, attempt, DispatchState::Busy)
+    (range.worker, range.attempt, range.stage) == (worker, attempt, DispatchState::Busy)
 }
 
-pub(super) fn order((id, task, attempt): RunningTask) -> TaskRun {
-    TaskRun { state: Order::Requeue.to_wire(), ..run_of(id, &(task..task + 1), attempt) }
+pub(super) fn order((id, task, attempt): RunningTask) -> AttemptRange {
+    AttemptRange {
+        state: Order::Requeue.to_wire(),
+        ..attempt_range(id, &(task..task + 1), attempt)
+    }
 }

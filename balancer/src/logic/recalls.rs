@@ -7,7 +7,7 @@ use node::logic::network::{NetworkEffect, Peer};
 use node::logic::pace::paced;
 use proto::description::MemorySize;
 use proto::ids::JobId;
-use proto::messages::task::{TaskRecall, TaskRun};
+use proto::messages::task::{AttemptRange, TaskRecall};
 use proto::record::encode;
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
@@ -15,7 +15,7 @@ use proto::wire::bytes_of;
 use super::DispatchState;
 use super::balancer::Balancer;
 use super::plan::WorkerView;
-use super::tasks::run_of;
+use super::tasks::attempt_range;
 
 /// The minimum interval between searches for tasks to recall.
 const RECALL_INTERVAL: Duration = Duration::from_millis(20);
@@ -40,20 +40,21 @@ impl Balancer {
                 break;
             }
             let wanted = busy.surplus().div_ceil(2).max(busy.surplus().min(idle_count));
-            let runs = self.newest_runs(&busy, wanted, |job| {
+            let ranges = self.newest_ranges(&busy, wanted, |job| {
                 *movable.entry(job).or_insert_with(|| self.is_movable(now, job, &idle))
             });
-            // Without such runs, other tasks keep this worker busy. It is then skipped for a while.
+            // Without such ranges, other tasks keep this worker busy. It is then skipped for a while.
             self.workers.recall(now, busy.worker);
-            if runs.is_empty() {
+            if ranges.is_empty() {
                 continue;
             }
             let Some(worker) = self.workers.get(busy.worker) else {
                 continue;
             };
             idle_count =
-                runs.iter().fold(idle_count, |left, it| left.saturating_sub(it.task_count));
-            let record = encode(&TaskRecall { epoch, ..TaskRecall::default() }, &[bytes_of(&runs)]);
+                ranges.iter().fold(idle_count, |left, it| left.saturating_sub(it.task_count));
+            let record =
+                encode(&TaskRecall { epoch, ..TaskRecall::default() }, &[bytes_of(&ranges)]);
             effects.push(NetworkEffect::Send { to: Peer::Inbound(worker.peer), record });
             self.counters.recalls += 1;
         }
@@ -66,10 +67,13 @@ impl Balancer {
             return;
         };
         let recall = TaskRecall { epoch: role.epoch.0, ..TaskRecall::default() };
-        for (&first, run) in job.dispatched.iter().filter(|it| it.1.stage == DispatchState::Busy) {
-            let record =
-                encode(&recall, &[bytes_of(&[run_of(id, &(first..run.end), run.attempt)])]);
-            let to = self.workers.get(run.worker).map(|it| Peer::Inbound(it.peer));
+        for (&first, range) in job.dispatched.iter().filter(|it| it.1.stage == DispatchState::Busy)
+        {
+            let record = encode(
+                &recall,
+                &[bytes_of(&[attempt_range(id, &(first..range.end), range.attempt)])],
+            );
+            let to = self.workers.get(range.worker).map(|it| Peer::Inbound(it.peer));
             effects.extend(to.map(|to| NetworkEffect::Send { to, record }));
         }
     }
@@ -85,12 +89,12 @@ impl Balancer {
     }
 
     /// Returns up to `wanted` of the movable tasks that a worker got last.
-    fn newest_runs(
+    fn newest_ranges(
         &self,
         busy: &WorkerView,
         mut wanted: u64,
         mut is_movable: impl FnMut(JobId) -> bool,
-    ) -> Vec<TaskRun> {
+    ) -> Vec<AttemptRange> {
         let mut held = self.tasks.held_by(busy.worker);
         held.retain(|(job, _, it)| it.stage == DispatchState::Busy && is_movable(*job));
         held.sort_by_key(|(_, tasks, dispatched)| Reverse((dispatched.attempt, tasks.start)));
@@ -98,7 +102,8 @@ impl Balancer {
             let batch_size = self.tasks.job(job)?.batch_size;
             let count = wanted.saturating_mul(batch_size).min(tasks.end - tasks.start);
             wanted -= count.div_ceil(batch_size);
-            (count > 0).then(|| run_of(job, &(tasks.end - count..tasks.end), dispatched.attempt))
+            (count > 0)
+                .then(|| attempt_range(job, &(tasks.end - count..tasks.end), dispatched.attempt))
         });
         newest.collect()
     }

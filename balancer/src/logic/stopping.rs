@@ -9,10 +9,10 @@ use node::logic::pace::IN_PLACE_WAIT;
 use node::logic::ranges::range_of;
 use proto::ids::{Incarnation, JobId, LogIndex, NodeId};
 use proto::messages::node::{LeaseRenew, StoppingTasks};
-use proto::messages::task::TaskRun;
+use proto::messages::task::AttemptRange;
 use proto::time::{Duration, Instant};
 
-use super::dispatched_runs::is_busy;
+use super::dispatched_ranges::is_busy;
 use super::tasks::Tasks;
 use super::workers::Workers;
 
@@ -58,12 +58,12 @@ impl Stopping {
         self.by_worker.entry(worker).and_modify(|known| known.dispatch = 0);
     }
 
-    /// Takes a worker's inventory of own and foreign runs. It covers the dispatches up to `echo`.
+    /// Takes a worker's inventory of own and foreign ranges. It covers the dispatches up to `echo`.
     pub(super) fn listed(
         &mut self,
         worker: NodeId,
         echo: u64,
-        (own, foreign): (&[TaskRun], &[TaskRun]),
+        (own, foreign): (&[AttemptRange], &[AttemptRange]),
         tasks: &Tasks,
         workers: &Workers,
     ) {
@@ -72,11 +72,11 @@ impl Stopping {
             known.jobs.clear();
         }
         known.foreign_jobs.clear();
-        for (runs, are_foreign) in [(own, false), (foreign, true)] {
-            for run in runs.iter().filter(|run| is_busy(run)) {
-                let id = run.job_uuid.into();
+        for (ranges, are_foreign) in [(own, false), (foreign, true)] {
+            for range in ranges.iter().filter(|range| is_busy(range)) {
+                let id = range.job_uuid.into();
                 match tasks.job(id) {
-                    Some(job) if job.cancelled.first_within(&range_of(run)).is_none() => {}
+                    Some(job) if job.cancelled.first_within(&range_of(range)).is_none() => {}
                     None if are_foreign => _ = known.foreign_jobs.insert(id),
                     _ => _ = known.jobs.insert(id),
                 }

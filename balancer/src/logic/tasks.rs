@@ -11,11 +11,11 @@ use node::logic::pace::IN_PLACE_WAIT;
 use node::logic::range_set::RangeSet;
 use proto::description::MemorySize;
 use proto::ids::{Epoch, JobId, LogIndex, NodeId};
-use proto::messages::task::TaskRun;
+use proto::messages::task::AttemptRange;
 use proto::status::TaskState;
 use proto::time::Instant;
 
-use super::dispatched_runs::{DispatchState, DispatchedRun, HeldIndex};
+use super::dispatched_ranges::{DispatchState, DispatchedRange, HeldIndex};
 use super::job_tasks::{GrantedJob, JobTasks, PlacementPreference};
 use super::limits::{Limits, Usage};
 use super::locality::Locality;
@@ -30,7 +30,7 @@ pub(super) const NO_WORKER: NodeId = NodeId(0);
 /// The weight of the newest report in the moving average. About the last ten reports matter.
 const MEAN_WEIGHT: f64 = 0.2;
 
-/// Mutable access to a job's dispatched runs that keeps the index by worker up to date.
+/// Mutable access to a job's dispatched ranges that keeps the index by worker up to date.
 pub(super) struct Dispatching<'a> {
     id: JobId,
     pub(super) job: &'a mut JobTasks,
@@ -38,7 +38,7 @@ pub(super) struct Dispatching<'a> {
 }
 
 impl Dispatching<'_> {
-    pub(super) fn put(&mut self, first: u64, dispatched: DispatchedRun) {
+    pub(super) fn put(&mut self, first: u64, dispatched: DispatchedRange) {
         self.index.add(self.id, first, &dispatched);
         if dispatched.stage == DispatchState::Busy {
             self.job.busy_count += dispatched.end - first;
@@ -55,11 +55,11 @@ impl Dispatching<'_> {
         let locality = Locality::Any;
         self.put(
             tasks.start,
-            DispatchedRun { end, attempt: 0, worker, dispatch: 0, stage, locality },
+            DispatchedRange { end, attempt: 0, worker, dispatch: 0, stage, locality },
         );
     }
 
-    fn take(&mut self, first: u64) -> Option<DispatchedRun> {
+    fn take(&mut self, first: u64) -> Option<DispatchedRange> {
         let dispatched = self.job.dispatched.remove(&first)?;
         self.index.remove(self.id, first, &dispatched);
         if dispatched.stage == DispatchState::Busy {
@@ -68,39 +68,41 @@ impl Dispatching<'_> {
         Some(dispatched)
     }
 
-    /// Removes `piece`, which must be within one dispatched run, and keeps the rest of that run.
-    fn take_piece(&mut self, piece: &Range<u64>) -> Option<DispatchedRun> {
+    /// Removes `piece`, which must be within one dispatched range, and keeps the rest of that run.
+    fn take_piece(&mut self, piece: &Range<u64>) -> Option<DispatchedRange> {
         let (&first, _) = self.job.dispatched.range(..=piece.start).next_back()?;
         let whole = self.take(first)?;
         if first < piece.start {
-            self.put(first, DispatchedRun { end: piece.start, ..whole });
+            self.put(first, DispatchedRange { end: piece.start, ..whole });
         }
         if piece.end < whole.end {
             self.put(piece.end, whole);
         }
-        Some(DispatchedRun { end: piece.end, ..whole })
+        Some(DispatchedRange { end: piece.end, ..whole })
     }
 
-    /// Inserts a run, and merges it with the adjacent previous run if their states are equal.
-    fn put_joined(&mut self, first: u64, dispatched: DispatchedRun) {
+    /// Inserts a range, and merges it with the adjacent previous range if their states are equal.
+    fn put_joined(&mut self, first: u64, dispatched: DispatchedRange) {
         let before = self.job.dispatched.range(..first).next_back();
         let joined = before
             .filter(|(_, before)| before.end == first && before.is_like(&dispatched))
             .map(|(&before, _)| before);
         match joined.and_then(|before| Some((before, self.take(before)?))) {
-            Some((before, run)) => self.put(before, DispatchedRun { end: dispatched.end, ..run }),
+            Some((before, range)) => {
+                self.put(before, DispatchedRange { end: dispatched.end, ..range })
+            }
             None => self.put(first, dispatched),
         }
     }
 
     fn set_stage(&mut self, piece: &Range<u64>, stage: DispatchState) {
         if let Some(dispatched) = self.take_piece(piece) {
-            self.put_joined(piece.start, DispatchedRun { stage, ..dispatched });
+            self.put_joined(piece.start, DispatchedRange { stage, ..dispatched });
         }
     }
 }
 
-/// The parts of a listed run that the balancer does not track for its worker.
+/// The parts of a listed range that the balancer does not track for its worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unadopted {
     /// The tasks that are finished, cancelled or dispatched elsewhere, which the worker need not run.
@@ -225,8 +227,8 @@ impl Tasks {
         self.note_waiting(id);
     }
 
-    /// Forgets a finished job. Returns the runs that workers are still busy with.
-    pub fn end_job(&mut self, id: JobId) -> Vec<(NodeId, TaskRun)> {
+    /// Forgets a finished job. Returns the ranges that workers are still busy with.
+    pub fn end_job(&mut self, id: JobId) -> Vec<(NodeId, AttemptRange)> {
         let Some(job) = self.jobs.remove(&id) else {
             return Vec::new();
         };
@@ -240,7 +242,7 @@ impl Tasks {
                 *counts.entry(dispatched.worker).or_default() += dispatched.end - first;
                 busy.push((
                     dispatched.worker,
-                    run_of(id, &(first..dispatched.end), dispatched.attempt),
+                    attempt_range(id, &(first..dispatched.end), dispatched.attempt),
                 ));
             }
         }
@@ -249,7 +251,7 @@ impl Tasks {
     }
 
     /// Keeps cancelled tasks from being dispatched. Returns those that workers are busy with.
-    pub fn cancel(&mut self, id: JobId, range: &Range<u64>) -> Vec<(NodeId, TaskRun)> {
+    pub fn cancel(&mut self, id: JobId, range: &Range<u64>) -> Vec<(NodeId, AttemptRange)> {
         let Some(job) = self.jobs.get_mut(&id) else { return Vec::new() };
         let range = job.clip(range);
         job.cancelled.insert(range.clone());
@@ -257,7 +259,7 @@ impl Tasks {
         job.waiting.remove(&range);
         let busy = job.overlaps(&range).into_iter().filter(|it| it.1.stage == DispatchState::Busy);
         self.note_waiting(id);
-        busy.map(|(piece, it)| (it.worker, run_of(id, &piece, it.attempt))).collect()
+        busy.map(|(piece, it)| (it.worker, attempt_range(id, &piece, it.attempt))).collect()
     }
 
     /// Takes up to `limit` waiting tasks of a job, with the preference `from`, and records them as
@@ -270,8 +272,8 @@ impl Tasks {
         id: JobId,
         limit: u64,
         from: PlacementPreference,
-        dispatched: impl FnOnce(&Range<u64>, Locality, Epoch) -> DispatchedRun,
-    ) -> Option<(Range<u64>, DispatchedRun)> {
+        dispatched: impl FnOnce(&Range<u64>, Locality, Epoch) -> DispatchedRange,
+    ) -> Option<(Range<u64>, DispatchedRange)> {
         self.dispatch_count += 1;
         let served = self.dispatch_count;
         let mut dispatching = self.dispatching(id)?;
@@ -290,7 +292,7 @@ impl Tasks {
         Some((range, entry))
     }
 
-    /// Records a run from a worker's inventory. The run either confirms a dispatch, or is new to
+    /// Records a range from a worker's inventory. The range either confirms a dispatch, or is new to
     /// this balancer because it restarted or is the auxiliary.
     ///
     /// A running attempt is never given up for a younger one: both go on, and the first outcome
@@ -299,7 +301,7 @@ impl Tasks {
         &mut self,
         id: JobId,
         range: &Range<u64>,
-        held: DispatchedRun,
+        held: DispatchedRange,
         state: Option<TaskState>,
     ) -> Unadopted {
         let Some(mut dispatching) = self.dispatching(id) else {
@@ -329,7 +331,7 @@ impl Tasks {
             };
             if replaces {
                 dispatching.take_piece(&piece);
-                dispatching.put_joined(piece.start, DispatchedRun { end: piece.end, ..held });
+                dispatching.put_joined(piece.start, DispatchedRange { end: piece.end, ..held });
             } else if is_older && is_running {
                 twins.push(piece);
             } else if !matches!(known.stage, DispatchState::Asked(_)) {
@@ -342,7 +344,7 @@ impl Tasks {
             for taken in waiting.iter().chain(&foreign) {
                 dispatching.job.waiting.remove(taken);
                 dispatching.job.granted.insert(taken.clone());
-                dispatching.put_joined(taken.start, DispatchedRun { end: taken.end, ..held });
+                dispatching.put_joined(taken.start, DispatchedRange { end: taken.end, ..held });
             }
             let mut settled = RangeSet::default();
             settled.insert(piece);
@@ -380,7 +382,7 @@ impl Tasks {
     /// Adds a measurement to the job's mean task time. Returns true if it is the first one.
     pub fn measure(&mut self, id: JobId, mean_us: f64) -> bool {
         let Some(job) = self.jobs.get_mut(&id) else { return false };
-        // Cancellations cut the job into runs, each with a message. A worker must not prefetch
+        // Cancellations cut the job into ranges, each with a message. A worker must not prefetch
         // thousands of them, so the tasks count as longer: by a microsecond each, up to 500.
         let mean_us =
             mean_us.max(job.cancelled.iter().take(500).count() as f64) * job.batch_size as f64;
@@ -425,7 +427,7 @@ impl Tasks {
     /// worker has listed since the query.
     pub fn unfinished(&mut self, id: JobId, range: &Range<u64>, attempt: u64) -> bool {
         let is_asked =
-            |dispatched: &DispatchedRun| matches!(dispatched.stage, DispatchState::Asked(_));
+            |dispatched: &DispatchedRange| matches!(dispatched.stage, DispatchState::Asked(_));
         self.requeue(id, range, |dispatched| is_asked(dispatched) && dispatched.attempt == attempt)
     }
 
@@ -433,7 +435,7 @@ impl Tasks {
         &mut self,
         id: JobId,
         range: &Range<u64>,
-        is_meant: impl Fn(&DispatchedRun) -> bool,
+        is_meant: impl Fn(&DispatchedRange) -> bool,
     ) -> bool {
         let Some(mut dispatching) = self.dispatching(id) else { return false };
         let mut is_any = false;
@@ -546,41 +548,41 @@ impl Tasks {
         }
     }
 
-    /// Returns up to `limit` runs of one worker to ask the masters about.
+    /// Returns up to `limit` ranges of one worker to ask the masters about.
     #[must_use]
-    pub fn questions(&self, limit: usize) -> Option<(NodeId, Vec<TaskRun>)> {
+    pub fn questions(&self, limit: usize) -> Option<(NodeId, Vec<AttemptRange>)> {
         let (worker, _, _) = self.index.asked().next()?;
         let of_worker = self.index.asked().take_while(|(other, _, _)| *other == worker);
-        let runs = of_worker.take(limit).filter_map(|(_, id, first)| {
+        let ranges = of_worker.take(limit).filter_map(|(_, id, first)| {
             let dispatched = self.jobs.get(&id)?.dispatched.get(&first)?;
             let DispatchState::Asked(state) = dispatched.stage else { return None };
-            let run = run_of(id, &(first..dispatched.end), dispatched.attempt);
-            Some(TaskRun { state: state.to_wire(), ..run })
+            let range = attempt_range(id, &(first..dispatched.end), dispatched.attempt);
+            Some(AttemptRange { state: state.to_wire(), ..range })
         });
-        Some((worker, runs.collect()))
+        Some((worker, ranges.collect()))
     }
 
-    /// Returns true if there are runs to ask the masters about.
+    /// Returns true if there are ranges to ask the masters about.
     #[must_use]
     pub fn has_questions(&self) -> bool {
         self.index.asked().next().is_some()
     }
 
-    /// Returns the runs that a worker is known to hold, ordered by job and task.
+    /// Returns the ranges that a worker is known to hold, ordered by job and task.
     #[must_use]
-    pub fn held_by(&self, worker: NodeId) -> Vec<(JobId, Range<u64>, DispatchedRun)> {
-        let run = |(id, first): (JobId, u64)| {
+    pub fn held_by(&self, worker: NodeId) -> Vec<(JobId, Range<u64>, DispatchedRange)> {
+        let range = |(id, first): (JobId, u64)| {
             let dispatched = self.jobs.get(&id)?.dispatched.get(&first)?;
             Some((id, first..dispatched.end, *dispatched))
         };
-        self.index.runs_of(worker).filter_map(run).collect()
+        self.index.ranges_of(worker).filter_map(range).collect()
     }
 
     /// Resets a worker's dispatch sequence numbers after it reconnects. Each dispatch from the old
     /// connection is either in its next inventory or lost.
     pub fn reset_dispatch_numbers(&mut self, worker: NodeId) {
-        let runs: Vec<(JobId, u64)> = self.index.runs_of(worker).collect();
-        for (id, first) in runs {
+        let ranges: Vec<(JobId, u64)> = self.index.ranges_of(worker).collect();
+        for (id, first) in ranges {
             if let Some(dispatched) =
                 self.jobs.get_mut(&id).and_then(|job| job.dispatched.get_mut(&first))
             {
@@ -596,7 +598,7 @@ impl Tasks {
         let mut load = (0u64, Resources::default(), 0.0);
         for (id, count) in self.index.busy_of(worker) {
             let Some(job) = self.jobs.get(&id) else { continue };
-            let firsts = || self.index.runs_of(worker).filter(|it| it.0 == id).map(|it| it.1);
+            let firsts = || self.index.ranges_of(worker).filter(|it| it.0 == id).map(|it| it.1);
             let count = if job.batch_size == 1 { count } else { job.busy_batches(firsts()) };
             load.0 += count;
             let large = job.large_busy_count(firsts());
@@ -683,9 +685,9 @@ impl Tasks {
     }
 }
 
-/// Builds the wire form of a run. The caller sets its state.
-pub(super) fn run_of(job: JobId, tasks: &Range<u64>, attempt: u64) -> TaskRun {
-    TaskRun {
+/// Builds the wire form of a range. The caller sets its state.
+pub(super) fn attempt_range(job: JobId, tasks: &Range<u64>, attempt: u64) -> AttemptRange {
+    AttemptRange {
         job_uuid: job.to_wire(),
         first_task: tasks.start,
         task_count: tasks.end - tasks.start,

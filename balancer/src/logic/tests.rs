@@ -11,14 +11,14 @@ mod takeover;
 
 use node::logic::network::{NetworkEffect, NetworkEvent, Peer, Sender};
 use proto::ids::{JobId, NodeId, RequestId};
-use proto::messages::node::{FeedPull, LeaseRenew, NodeRegister, RunsLost};
+use proto::messages::node::{FeedPull, LeaseRenew, NodeRegister, RangesLost};
 use proto::messages::session::ErrorReply;
 use proto::messages::task::{TaskRecall, WorkerHeartbeat, WorkerHeartbeatReply};
 use proto::record::{Message, encode};
 use proto::status::{ErrorCode, Order, Reason, TaskState, Verdict};
 use proto::time::Duration;
 
-use self::scene::{Scene, SentDispatch, grant, job_record, run};
+use self::scene::{Scene, SentDispatch, grant, job_record, range};
 use super::*;
 
 const JOB: JobId = JobId(0x0b);
@@ -49,9 +49,9 @@ fn tasks_are_dispatched_in_order_one_per_slot_until_the_rate_is_known() {
     assert_eq!(scene::tasks_of(&dispatches), [(0, 2)]);
     assert_eq!((dispatches[0].attempt >> 32, dispatches[0].number), (1, 1));
     // The tasks took 10 ms each, so a 50 ms window on two slots holds ten.
-    scene.free(&worker, 20_000, &[run(JOB, 0..2, dispatches[0].attempt)]);
+    scene.free(&worker, 20_000, &[range(JOB, 0..2, dispatches[0].attempt)]);
     assert_eq!(scene::tasks_of(&scene.dispatches()), [(2, 12)]);
-    scene.settled(&worker, &[run(JOB, 0..2, dispatches[0].attempt)], Verdict::Final);
+    scene.settled(&worker, &[range(JOB, 0..2, dispatches[0].attempt)], Verdict::Final);
     assert_eq!(scene.explain(JOB, 0), Some(Reason::Finished));
     assert_eq!(scene.explain(JOB, 2), Some(Reason::AtWorker));
     assert_eq!(scene.explain(JOB, 12), Some(Reason::SlotsBusy));
@@ -66,12 +66,12 @@ fn an_echoed_dispatch_missing_from_the_inventory_is_dispatched_again() {
     let first = scene.dispatches().remove(0);
     // The worker sent this heartbeat before the dispatch arrived.
     scene.heartbeat(&worker, 1, 0, &[]);
-    assert!(scene.to_masters::<RunsLost>().is_none());
+    assert!(scene.to_masters::<RangesLost>().is_none());
     scene.heartbeat(&worker, 1, first.number, &[]);
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    assert_eq!(runs[0].state, TaskState::Returned.to_wire());
+    let (request, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
+    assert_eq!(ranges[0].state, TaskState::Returned.to_wire());
     assert_eq!(scene.explain(JOB, 0), Some(Reason::Asked));
-    scene.outcomes(request, &runs);
+    scene.outcomes(request, &ranges);
     let second = scene.dispatches().remove(0);
     assert!(second.attempt > first.attempt);
 }
@@ -86,7 +86,7 @@ fn a_dispatch_lost_with_its_connection_is_detected_on_the_next_one() {
     let again = scene.worker(1, 1);
     assert_ne!(worker.peer, again.peer);
     scene.heartbeat(&again, 1, 0, &[]);
-    assert!(scene.to_masters::<RunsLost>().is_some(), "what was lost with a connection is asked");
+    assert!(scene.to_masters::<RangesLost>().is_some(), "what was lost with a connection is asked");
 }
 
 #[test]
@@ -102,11 +102,11 @@ fn only_unfinished_tasks_of_an_unresponsive_worker_are_dispatched_again() {
         scene.wait_renewing(Duration::from_millis(500));
         scene.heartbeat(&other, 2, 0, &[]);
     }
-    let (request, question, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
+    let (request, question, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
     assert_eq!(NodeId::from(question.worker_uuid), unresponsive.node);
-    assert_eq!(runs[0].state, TaskState::Lost.to_wire());
+    assert_eq!(ranges[0].state, TaskState::Lost.to_wire());
     // Task 0 was recorded before the worker died.
-    scene.outcomes(request, &[run(JOB, 1..2, first.attempt)]);
+    scene.outcomes(request, &[range(JOB, 1..2, first.attempt)]);
     let dispatches = scene.dispatches();
     assert_eq!(scene::tasks_of(&dispatches), [(1, 2)]);
     assert_eq!(dispatches[0].worker, other.node);
@@ -114,7 +114,7 @@ fn only_unfinished_tasks_of_an_unresponsive_worker_are_dispatched_again() {
     assert_eq!(scene.explain(JOB, 0), Some(Reason::Finished));
     // The worker was only cut off and still runs both tasks. One is finished, and the other was
     // dispatched elsewhere.
-    scene.heartbeat(&unresponsive, 2, 0, &[run(JOB, 0..2, first.attempt)]);
+    scene.heartbeat(&unresponsive, 2, 0, &[range(JOB, 0..2, first.attempt)]);
     let orders = scene.orders(&unresponsive);
     let killed: Vec<_> = orders.iter().map(|it| (it.first_task, it.task_count)).collect();
     assert_eq!(killed, [(0, 1)], "the unfinished one goes on");
@@ -143,10 +143,10 @@ fn a_worker_that_returns_during_the_outcome_query_keeps_its_tasks() {
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
     let dispatch = scene.dispatches().remove(0);
     scene.wait_renewing(Duration::from_millis(3_500));
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    scene.heartbeat(&worker, 1, dispatch.number, &[run(JOB, 0..1, dispatch.attempt)]);
+    let (request, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
+    scene.heartbeat(&worker, 1, dispatch.number, &[range(JOB, 0..1, dispatch.attempt)]);
     assert!(scene.orders(&worker).is_empty(), "a healthy run is not killed");
-    scene.outcomes(request, &runs);
+    scene.outcomes(request, &ranges);
     assert!(scene.dispatches().is_empty(), "it is not dispatched twice");
     assert_eq!(scene.explain(JOB, 0), Some(Reason::AtWorker));
 }
@@ -159,19 +159,19 @@ fn an_older_attempt_is_not_killed_while_the_newer_one_has_no_worker() {
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
     let old = scene.dispatches().remove(0);
     scene.wait_renewing(Duration::from_millis(3_100));
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
+    let (request, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
     let second = scene.worker(2, 1);
     scene.heartbeat(&second, 1, 0, &[]);
-    scene.outcomes(request, &runs);
+    scene.outcomes(request, &ranges);
     assert_eq!(scene.dispatches().len(), 1, "the second attempt");
-    // The second worker dies too, and the first one returns with the only remaining run.
+    // The second worker dies too, and the first one returns with the only remaining range.
     let restarted = scene.worker(2, 2);
     scene.heartbeat(&restarted, 1, 0, &[]);
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    scene.heartbeat(&first, 1, old.number, &[run(JOB, 0..1, old.attempt)]);
+    let (request, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
+    scene.heartbeat(&first, 1, old.number, &[range(JOB, 0..1, old.attempt)]);
     assert!(scene.orders(&first).is_empty());
-    scene.outcomes(request, &runs);
-    scene.heartbeat(&first, 1, old.number, &[run(JOB, 0..1, old.attempt)]);
+    scene.outcomes(request, &ranges);
+    scene.heartbeat(&first, 1, old.number, &[range(JOB, 0..1, old.attempt)]);
     assert!(scene.orders(&first).is_empty());
 }
 
@@ -184,10 +184,10 @@ fn a_query_is_resent_with_the_same_id_until_it_is_answered() {
     scene.dispatches();
     let restarted = scene.worker(1, 2);
     scene.heartbeat(&restarted, 1, 0, &[]);
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    assert_eq!(runs[0].state, TaskState::Lost.to_wire(), "its predecessor died with it");
+    let (request, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
+    assert_eq!(ranges[0].state, TaskState::Lost.to_wire(), "its predecessor died with it");
     scene.wait_renewing(Duration::from_millis(1_100));
-    let (repeated, _, _) = scene.asked_with_runs::<RunsLost>().expect("the question again");
+    let (repeated, _, _) = scene.asked_with_ranges::<RangesLost>().expect("the question again");
     assert_eq!(repeated, request);
     scene.outcomes(RequestId(request.0 + 77), &[]);
     assert_eq!(scene.explain(JOB, 0), Some(Reason::Asked), "another one's answer");
@@ -202,17 +202,17 @@ fn refused_outcomes_and_returned_tasks_get_a_later_attempt() {
     scene.heartbeat(&worker, 2, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
     let first = scene.dispatches().remove(0);
-    scene.free(&worker, 2_000_000, &[run(JOB, 0..1, first.attempt)]);
-    scene.settled(&worker, &[run(JOB, 0..1, first.attempt)], Verdict::Again);
+    scene.free(&worker, 2_000_000, &[range(JOB, 0..1, first.attempt)]);
+    scene.settled(&worker, &[range(JOB, 0..1, first.attempt)], Verdict::Again);
     let second = scene.dispatches().remove(0);
     assert_eq!(second.tasks, 0..1);
     assert!(second.attempt > first.attempt);
     // A duplicate of the verdict refers to the earlier attempt.
-    scene.settled(&worker, &[run(JOB, 0..1, first.attempt)], Verdict::Again);
+    scene.settled(&worker, &[range(JOB, 0..1, first.attempt)], Verdict::Again);
     assert!(scene.dispatches().is_empty());
-    scene.returned(&worker, &[run(JOB, 1..2, first.attempt)]);
+    scene.returned(&worker, &[range(JOB, 1..2, first.attempt)]);
     assert!(scene.dispatches().is_empty(), "nothing is forced on a worker that gave tasks back");
-    scene.heartbeat(&worker, 2, 2, &[run(JOB, 0..1, second.attempt)]);
+    scene.heartbeat(&worker, 2, 2, &[range(JOB, 0..1, second.attempt)]);
     let third = scene.dispatches().remove(0);
     assert_eq!(third.tasks, 1..2);
     assert!(third.attempt > first.attempt);
@@ -226,12 +226,12 @@ fn a_task_that_two_workers_have_failed_does_not_wait_for_a_third() {
     scene.feed(10, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
     let first = scene.dispatches().remove(0).attempt;
     scene.heartbeat(&other, 2, 0, &[]);
-    scene.settled(&one, &[run(JOB, 0..1, first)], Verdict::Again);
+    scene.settled(&one, &[range(JOB, 0..1, first)], Verdict::Again);
     let second = scene.dispatches().remove(0).attempt;
     // This verdict also covers task 0, which runs on the other worker by now.
-    scene.settled(&one, &[run(JOB, 0..2, first)], Verdict::Again);
+    scene.settled(&one, &[range(JOB, 0..2, first)], Verdict::Again);
     assert_eq!(scene::tasks_of(&scene.dispatches()), [(1, 2)]);
-    scene.settled(&other, &[run(JOB, 0..1, second)], Verdict::Again);
+    scene.settled(&other, &[range(JOB, 0..1, second)], Verdict::Again);
     let third = scene.dispatches();
     assert!(third.iter().map(|it| (it.worker, &it.tasks)).eq([(one.node, &(0..1))]), "{third:?}");
 }
@@ -244,13 +244,13 @@ fn a_retry_waits_only_a_minute_for_a_full_or_drained_worker() {
         [&one, &other].into_iter().for_each(|it| scene.heartbeat(it, 1, 0, &[]));
         scene.feed(10, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
         let attempt = scene.dispatches()[0].attempt;
-        let mut done = run(JOB, 1..2, attempt);
+        let mut done = range(JOB, 1..2, attempt);
         done.state = TaskState::Done.to_wire();
         scene.free(&other, 10, &[done]);
         scene.settled(&other, &[done], Verdict::Final);
         let beat = encode(&WorkerHeartbeat { refusing, ..scene.beat(&other, 1) }, &[&[]]);
         scene.receive_from_worker(&other, &beat);
-        scene.settled(&one, &[run(JOB, 0..1, attempt)], Verdict::Again);
+        scene.settled(&one, &[range(JOB, 0..1, attempt)], Verdict::Again);
         let waited_s = (1..90).find(|_| {
             scene.wait_renewing(Duration::from_secs(1));
             scene.receive_from_worker(&other, &beat);
@@ -268,10 +268,10 @@ fn a_late_message_never_requeues_a_settled_task() {
     scene.heartbeat(&worker, 1, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
     let dispatch = scene.dispatches().remove(0);
-    scene.free(&worker, 10, &[run(JOB, 0..1, dispatch.attempt)]);
-    scene.settled(&worker, &[run(JOB, 0..1, dispatch.attempt)], Verdict::Final);
-    scene.settled(&worker, &[run(JOB, 0..1, dispatch.attempt)], Verdict::Again);
-    scene.returned(&worker, &[run(JOB, 0..1, dispatch.attempt)]);
+    scene.free(&worker, 10, &[range(JOB, 0..1, dispatch.attempt)]);
+    scene.settled(&worker, &[range(JOB, 0..1, dispatch.attempt)], Verdict::Final);
+    scene.settled(&worker, &[range(JOB, 0..1, dispatch.attempt)], Verdict::Again);
+    scene.returned(&worker, &[range(JOB, 0..1, dispatch.attempt)]);
     scene.heartbeat(&worker, 1, 1, &[]);
     assert!(scene.dispatches().is_empty());
     assert_eq!(scene.explain(JOB, 0), Some(Reason::Finished));
@@ -289,7 +289,7 @@ fn tasks_of_an_ended_job_get_kill_orders_at_once_and_on_heartbeats() {
     let orders = scene.orders(&worker);
     assert_eq!((orders[0].first_task, { orders[0].task_count }), (0, 2));
     assert!(orders.iter().all(|order| order.state == Order::Kill.to_wire()));
-    scene.heartbeat(&worker, 2, 1, &[run(JOB, 0..2, dispatch.attempt)]);
+    scene.heartbeat(&worker, 2, 1, &[range(JOB, 0..2, dispatch.attempt)]);
     assert_eq!(scene.orders(&worker).len(), 1, "the first order may have been lost");
     assert_eq!(scene.explain(JOB, 0), None);
 }
@@ -354,7 +354,7 @@ fn a_new_epoch_waits_for_inventories_before_dispatching_old_grants() {
     let request = scene.pull().0;
     scene.batch(request, 8, 1, None, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
     let worker = scene.worker(1, 1);
-    let held = run(JOB, 0..1, (1 << 32) | 4);
+    let held = range(JOB, 0..1, (1 << 32) | 4);
     scene.heartbeat(&worker, 3, 0, &[held]);
     assert!(scene.orders(&worker).is_empty());
     assert!(scene.dispatches().is_empty());
@@ -364,13 +364,13 @@ fn a_new_epoch_waits_for_inventories_before_dispatching_old_grants() {
     assert_eq!(scene.dispatches().iter().map(|dispatch| dispatch.job).collect::<Vec<_>>(), [OTHER]);
     for _ in 0..7 {
         scene.wait_renewing(Duration::from_millis(500));
-        scene.heartbeat(&worker, 3, 1, &[held, run(OTHER, 0..1, (2 << 32) | 1)]);
+        scene.heartbeat(&worker, 3, 1, &[held, range(OTHER, 0..1, (2 << 32) | 1)]);
     }
     assert!(scene.dispatches().is_empty(), "it may have its outcome by now");
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    assert_eq!((runs[0].first_task, { runs[0].task_count }), (1, 1));
-    assert_eq!(runs[0].state, TaskState::Returned.to_wire());
-    scene.outcomes(request, &runs);
+    let (request, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
+    assert_eq!((ranges[0].first_task, { ranges[0].task_count }), (1, 1));
+    assert_eq!(ranges[0].state, TaskState::Returned.to_wire());
+    scene.outcomes(request, &ranges);
     let dispatches = scene.dispatches();
     assert_eq!(scene::tasks_of(&dispatches), [(1, 2)]);
     assert_eq!(dispatches[0].attempt >> 32, 2);
@@ -385,7 +385,7 @@ fn an_auxiliary_tracks_tasks_but_never_acts() {
     let request = scene.pull().0;
     scene.batch(request, 8, 1, None, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
     let worker = scene.worker(1, 1);
-    let held = [run(JOB, 0..1, 1 << 32), run(OTHER, 0..1, 1 << 32)];
+    let held = [range(JOB, 0..1, 1 << 32), range(OTHER, 0..1, 1 << 32)];
     scene.heartbeat(&worker, 2, 0, &held);
     assert_eq!(scene.explain(JOB, 0), Some(Reason::AtWorker));
     assert_eq!(scene.explain(JOB, 1), Some(Reason::NoBalancer));
@@ -393,12 +393,12 @@ fn an_auxiliary_tracks_tasks_but_never_acts() {
     scene.is_primary = 0;
     scene.wait_renewing(Duration::from_secs(5));
     assert!(scene.dispatches().is_empty());
-    assert!(scene.to_masters::<RunsLost>().is_none(), "only the primary asks");
+    assert!(scene.to_masters::<RangesLost>().is_none(), "only the primary asks");
     // After the leader promotes it, the balancer sends the queries that it held back.
     (scene.is_primary, scene.epoch) = (1, 2);
     scene.wait_renewing(Duration::from_millis(500));
-    let (_, question, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    assert_eq!(({ question.epoch }, runs.len()), (2, 1));
+    let (_, question, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
+    assert_eq!(({ question.epoch }, ranges.len()), (2, 1));
 }
 
 #[test]
@@ -505,15 +505,15 @@ fn queued_tasks_are_recalled_for_an_idle_worker() {
     scene.feed(10, &[grant(JOB, 6, 0..9)], &[job_record(9)]);
     let first = scene.dispatches().remove(0);
     // Tasks of 10 ms: the rest fits the window.
-    scene.free(&busy, 10_000, &[run(JOB, 0..1, first.attempt)]);
+    scene.free(&busy, 10_000, &[range(JOB, 0..1, first.attempt)]);
     let ahead = scene.dispatches().remove(0);
     assert_eq!(ahead.tasks, 1..6);
-    scene.settled(&busy, &[run(JOB, 0..1, first.attempt)], Verdict::Final);
+    scene.settled(&busy, &[range(JOB, 0..1, first.attempt)], Verdict::Final);
     let idle = scene.worker(2, 1);
     scene.heartbeat(&idle, 1, 0, &[]);
     assert_eq!(scene.dispatches().remove(0).tasks, 6..9);
-    scene.free(&idle, 30_000, &[run(JOB, 6..9, first.attempt)]);
-    scene.settled(&idle, &[run(JOB, 6..9, first.attempt)], Verdict::Final);
+    scene.free(&idle, 30_000, &[range(JOB, 6..9, first.attempt)]);
+    scene.settled(&idle, &[range(JOB, 6..9, first.attempt)], Verdict::Final);
     // One worker is idle while four tasks are queued on the other, so half of them are recalled.
     scene.wait(Duration::from_millis(30));
     scene.heartbeat(&idle, 1, 1, &[]);
@@ -536,7 +536,7 @@ fn tasks_that_fit_no_idle_worker_are_not_recalled() {
     scene.feed(10, &[grant(JOB, 6, 0..9)], &[scene::wide_job_record(9, 2_000)]);
     let first = scene.dispatches().remove(0);
     assert_eq!(first.tasks, 0..1, "it takes the whole machine");
-    scene.free(&large, 10_000, &[run(JOB, 0..1, first.attempt)]);
+    scene.free(&large, 10_000, &[range(JOB, 0..1, first.attempt)]);
     assert_eq!(scene.dispatches().len(), 1);
     let small = scene.worker(2, 1);
     scene.heartbeat(&small, 1, 0, &[]);
@@ -555,10 +555,14 @@ fn a_small_job_finishes_while_a_huge_one_runs() {
     scene.feed(20, &[grant(OTHER, 12, 0..3)], &[job_record(3)]);
     let mut small = 0;
     for _ in 0..8 {
-        scene.free(&worker, 1_000, &[run(dispatch.job, dispatch.tasks.clone(), dispatch.attempt)]);
+        scene.free(
+            &worker,
+            1_000,
+            &[range(dispatch.job, dispatch.tasks.clone(), dispatch.attempt)],
+        );
         scene.settled(
             &worker,
-            &[run(dispatch.job, dispatch.tasks.clone(), dispatch.attempt)],
+            &[range(dispatch.job, dispatch.tasks.clone(), dispatch.attempt)],
             Verdict::Final,
         );
         let dispatches = scene.dispatches();
@@ -610,7 +614,7 @@ fn heartbeats_are_answered_with_the_epoch_and_the_last_dispatch() {
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
     scene.heartbeat(&worker, 1, 0, &[]);
     let dispatch = scene.dispatches().remove(0);
-    scene.heartbeat(&worker, 1, 0, &[run(JOB, 0..1, dispatch.attempt)]);
+    scene.heartbeat(&worker, 1, 0, &[range(JOB, 0..1, dispatch.attempt)]);
     let reply = scene.effects.iter().rev().find_map(|effect| match effect {
         NetworkEffect::Send { to: Peer::Inbound(_), record } => {
             scene::read::<WorkerHeartbeatReply>(record)

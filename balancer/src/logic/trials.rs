@@ -31,7 +31,7 @@ const REMEMBERED_TASKS: usize = 4_096;
 
 const REMEMBERED_OF_STREAK: u64 = 64;
 
-/// The end of a run, as it counts for its worker.
+/// The end of a range, as it counts for its worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RunEnd {
     Done,
@@ -62,7 +62,7 @@ struct Trial {
     streak: u64,
     /// The time of the last failure.
     failed_at: Instant,
-    /// The end of the highest run that has failed.
+    /// The end of the highest range that has failed.
     failed_end: u64,
     /// The tasks of the streak that have since succeeded on another worker.
     done_elsewhere: u64,
@@ -81,7 +81,7 @@ pub(super) struct Trials {
     not_started: BTreeMap<NodeId, Instant>,
     /// The failed tasks with their workers. The value tells the streak: the worker's successes before it.
     failures: BTreeMap<(u64, NodeId), u64>,
-    /// The end of the highest run that has succeeded.
+    /// The end of the highest range that has succeeded.
     done_end: u64,
     /// The waiting tasks, by the worker on which their last attempt failed.
     pub(super) failed_on: BTreeMap<NodeId, RangeSet>,

@@ -37,13 +37,16 @@ impl Waiting {
 
     /// Returns the batches that those make. A batch has consecutive tasks.
     pub(super) fn open_batches(&self, size: MemorySize, batch_size: u64) -> u64 {
-        /// This many runs fill the idle slots of one plan.
-        const COUNTED_RUNS: usize = 4_096;
+        /// This many ranges fill the idle slots of one plan.
+        const COUNTED_RANGES: usize = 4_096;
         if batch_size == 1 {
             return self.open_count_of(size);
         }
         let open = if size == MemorySize::First { &self.open } else { &self.open_large };
-        open.iter().take(COUNTED_RUNS).map(|run| (run.end - run.start).div_ceil(batch_size)).sum()
+        open.iter()
+            .take(COUNTED_RANGES)
+            .map(|range| (range.end - range.start).div_ceil(batch_size))
+            .sum()
     }
 
     /// Holds back the dispatchable tasks in `range`, and returns them.

@@ -12,7 +12,7 @@ use node::logic::pace::Stretch;
 use proto::access::OwnerId;
 use proto::description::{DEFAULT_CPU_MILLI, MemorySize};
 use proto::ids::{Epoch, Incarnation, JobId, MachineId, NodeId};
-use proto::messages::task::{TaskRun, WorkerHeartbeat, WorkerHeartbeatReply};
+use proto::messages::task::{AttemptRange, WorkerHeartbeat, WorkerHeartbeatReply};
 use proto::record::encode;
 use proto::status::TaskState;
 use proto::time::{Duration, Instant};
@@ -121,7 +121,7 @@ impl Worker {
     }
 
     /// Builds an unsolicited heartbeat reply, which carries the epoch and orders.
-    pub(super) fn notice(&self, epoch: Epoch, orders: &[TaskRun]) -> NetworkEffect {
+    pub(super) fn notice(&self, epoch: Epoch, orders: &[AttemptRange]) -> NetworkEffect {
         let reply = WorkerHeartbeatReply {
             epoch: epoch.0,
             last_deal: self.last_dispatch,
@@ -157,9 +157,9 @@ pub(super) struct Workers {
     /// This balancer's group.
     group: u64,
     workers: BTreeMap<NodeId, Worker>,
-    /// The workers with foreign runs to ask the masters about.
+    /// The workers with foreign ranges to ask the masters about.
     unasked: BTreeSet<NodeId>,
-    /// The workers that have listed foreign runs.
+    /// The workers that have listed foreign ranges.
     with_foreign: BTreeSet<NodeId>,
     /// The workers of earlier releases that have a session, each with the newest format that it reads.
     old: BTreeMap<NodeId, u32>,
@@ -388,20 +388,21 @@ impl Workers {
         }
     }
 
-    /// Records which runs of a heartbeat occupy a slot. A slot runs one task of its run at a time.
+    /// Records which runs of a heartbeat occupy a slot. A slot runs one task of its range at a time.
     pub(super) fn note_running(
         &mut self,
         now: Instant,
         node: NodeId,
-        runs: &[TaskRun],
+        ranges: &[AttemptRange],
         tasks: &Tasks,
     ) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
-        let running = runs.iter().filter(|run| run.state == TaskState::Running.to_wire());
-        worker.running = running.clone().map(|run| run.job_uuid.into()).collect();
-        // A slot gives the tasks behind a slow one back, so a straggler is alone in its run.
-        let alone = running.filter(|run| run.task_count == 1);
-        let alone = alone.map(|run| (JobId::from(run.job_uuid), run.first_task, run.attempt));
+        let running = ranges.iter().filter(|range| range.state == TaskState::Running.to_wire());
+        worker.running = running.clone().map(|range| range.job_uuid.into()).collect();
+        // A slot gives the tasks behind a slow one back, so a straggler is alone in its range.
+        let alone = running.filter(|range| range.task_count == 1);
+        let alone =
+            alone.map(|range| (JobId::from(range.job_uuid), range.first_task, range.attempt));
         let is_watched = |job: &JobTasks| job.stragglers.is_some() || job.is_preemptible;
         let watched = alone.filter(|it| tasks.job(it.0).is_some_and(is_watched));
         worker.watched =
@@ -442,20 +443,20 @@ impl Workers {
         }
     }
 
-    /// Records a worker's runs from other groups. Returns the runs that it must kill.
+    /// Records a worker's ranges from other groups. Returns the ranges that it must kill.
     pub(super) fn set_foreign(
         &mut self,
         node: NodeId,
-        runs: Vec<TaskRun>,
+        ranges: Vec<AttemptRange>,
         is_known: impl Fn(JobId) -> bool,
-    ) -> Vec<TaskRun> {
+    ) -> Vec<AttemptRange> {
         let Some(worker) = self.workers.get_mut(&node) else { return Vec::new() };
-        if !runs.is_empty() {
+        if !ranges.is_empty() {
             self.with_foreign.insert(node);
         }
-        // If the worker moved away, its new group queries the runs that it dispatched.
+        // If the worker moved away, its new group queries the ranges that it dispatched.
         let is_moved = worker.standing == WorkerState::Moved;
-        let over = worker.foreign.list(runs, |job| is_moved || is_known(job));
+        let over = worker.foreign.list(ranges, |job| is_moved || is_known(job));
         if worker.foreign.has_questions() {
             self.unasked.insert(node);
         }
@@ -463,8 +464,8 @@ impl Workers {
     }
 
     /// Records that foreign tasks have ended on a worker.
-    pub(super) fn foreign_ended(&mut self, node: NodeId, run: &TaskRun) {
-        self.change_foreign(node, |foreign| foreign.ended(run));
+    pub(super) fn foreign_ended(&mut self, node: NodeId, range: &AttemptRange) {
+        self.change_foreign(node, |foreign| foreign.ended(range));
     }
 
     fn change_foreign(&mut self, node: NodeId, change: impl FnOnce(&mut OtherGroupTasks)) {
@@ -475,12 +476,12 @@ impl Workers {
         }
     }
 
-    /// Records that a job has ended. Returns its foreign runs and their workers.
-    pub(super) fn end_foreign(&mut self, job: JobId) -> Vec<(NodeId, TaskRun)> {
+    /// Records that a job has ended. Returns its foreign ranges and their workers.
+    pub(super) fn end_foreign(&mut self, job: JobId) -> Vec<(NodeId, AttemptRange)> {
         let mut ended = Vec::new();
         self.with_foreign.retain(|&node| {
             let Some(worker) = self.workers.get_mut(&node) else { return false };
-            ended.extend(worker.foreign.end_job(job).into_iter().map(|run| (node, run)));
+            ended.extend(worker.foreign.end_job(job).into_iter().map(|range| (node, range)));
             if !worker.foreign.has_questions() {
                 self.unasked.remove(&node);
             }
@@ -489,23 +490,23 @@ impl Workers {
         ended
     }
 
-    /// Returns at most `limit` foreign runs of one worker to ask the masters about.
-    pub(super) fn questions(&self, limit: usize) -> Option<(NodeId, Vec<TaskRun>)> {
+    /// Returns at most `limit` foreign ranges of one worker to ask the masters about.
+    pub(super) fn questions(&self, limit: usize) -> Option<(NodeId, Vec<AttemptRange>)> {
         let node = *self.unasked.first()?;
         Some((node, self.workers.get(&node)?.foreign.questions(limit)))
     }
 
-    /// Returns true if there are foreign runs to ask the masters about.
+    /// Returns true if there are foreign ranges to ask the masters about.
     pub(super) fn has_questions(&self) -> bool {
         !self.unasked.is_empty()
     }
 
-    /// Records the masters' answer for a worker's run.
-    pub(super) fn judge(&mut self, node: NodeId, run: &TaskRun, is_over: bool) {
-        self.change_foreign(node, |foreign| foreign.judge(run, is_over));
+    /// Records the masters' answer for a worker's range.
+    pub(super) fn judge(&mut self, node: NodeId, range: &AttemptRange, is_over: bool) {
+        self.change_foreign(node, |foreign| foreign.judge(range, is_over));
     }
 
-    /// Discards the masters' answers that foreign runs are unfinished. They may be stale when the
+    /// Discards the masters' answers that foreign ranges are unfinished. They may be stale when the
     /// feed is reread.
     pub(super) fn doubt_foreign(&mut self) {
         self.workers.values_mut().for_each(|worker| worker.foreign.doubt());

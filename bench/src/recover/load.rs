@@ -27,7 +27,7 @@ const SCRIPT: &str = "echo $REMUDA_TASK $PWD >> \"$LOAD\"; exec sleep 0.01";
 /// The number of bytes at the end of the file that are searched for a worker's newest tasks.
 const TAIL: u64 = 32 << 10;
 
-/// The number of outcome runs fetched per request.
+/// The number of outcome ranges fetched per request.
 const PAGE: u32 = 4_096;
 
 /// The running load job.
@@ -142,7 +142,7 @@ impl Load {
         Ok(())
     }
 
-    /// Returns the tasks without an outcome starting at `from`, and the end of the last run that
+    /// Returns the tasks without an outcome starting at `from`, and the end of the last range that
     /// has one.
     fn look(&self, client: &Client, from: u64) -> Result<(BTreeSet<u64>, u64), Failure> {
         let mut open = BTreeSet::new();
@@ -151,12 +151,12 @@ impl Load {
         let mut next = Some(from);
         while let Some(first) = next {
             let page = client.outcomes(self.job, first, PAGE).or_fail()?;
-            for run in page.items {
-                if run.state == TaskState::Done {
-                    end = run.tasks.end;
+            for range in page.items {
+                if range.state == TaskState::Done {
+                    end = range.tasks.end;
                     open.extend(waiting.drain(..).flatten());
-                } else if run.tasks.end < TASKS {
-                    waiting.push(run.tasks);
+                } else if range.tasks.end < TASKS {
+                    waiting.push(range.tasks);
                 }
             }
             next = page.next;

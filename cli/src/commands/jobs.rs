@@ -70,8 +70,8 @@ fn cancel_one(cluster: &Cluster, text: &str) -> Result<JobStatus, Failure> {
     let job = job_to_read(cluster, job)?;
     let tasks = Numbers::tasks(tasks)?;
     let before = job.status()?;
-    let asked = tasks.iter().map(|run| run.end - run.start).sum::<u64>();
-    let first = tasks.first().map_or(0, |run| run.start);
+    let asked = tasks.iter().map(|range| range.end - range.start).sum::<u64>();
+    let first = tasks.first().map_or(0, |range| range.start);
     let after = job.cancel_tasks(tasks)?;
     output::notes(Code::TaskState, job.row(first).map(|row| format!("task {first} is {row}")));
     if let ended @ 1.. = (before.cancelled + asked).saturating_sub(after.cancelled) {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::ops::Range;
 
-use client::logic::answers::OutcomeRun;
+use client::logic::answers::OutcomeRange;
 use client::logic::jobs::JobSelector;
 use client::logic::live::OutputEvent;
 use client::{Attempt, Client, Code, FollowEvent, Interest, Lineage, StoredAttempt, TaskEnded};
@@ -131,8 +131,8 @@ fn newest_attempts(
     let attempts = client.other_attempts(job, tasks).or_fail()?;
     for newest in attempts.chunk_by(|a, b| a.task == b.task).filter_map(<[_]>::last) {
         let Some(task) = whole.counted_number(part, newest.task.0) else { continue };
-        let run = client.outcomes(job, newest.task.0, 1).or_fail()?.items.pop();
-        if run.is_some_and(|it| !matches!(it.state, TaskState::Done | TaskState::Failed)) {
+        let range = client.outcomes(job, newest.task.0, 1).or_fail()?.items.pop();
+        if range.is_some_and(|it| !matches!(it.state, TaskState::Done | TaskState::Failed)) {
             found.insert(task, *newest);
         }
     }
@@ -161,9 +161,9 @@ fn show_attempts(
             ),
         );
     }
-    let run = client.outcomes(job, position.0, 1).or_fail()?.items.pop();
+    let range = client.outcomes(job, position.0, 1).or_fail()?.items.pop();
     let attempts = client.other_attempts(job, position.0..position.0 + 1).or_fail()?;
-    let earlier = run.as_ref().map_or(0, |run| run.earlier_attempts);
+    let earlier = range.as_ref().map_or(0, |range| range.earlier_attempts);
     let missing = (earlier as usize)
         .saturating_sub(attempts.iter().filter(|it| it.number <= earlier).count());
     if missing > 0 {
@@ -178,8 +178,8 @@ fn show_attempts(
         note(Code::Attempts, &format!("attempt {}: {}", attempt.number, end_text(attempt.ended)));
         printer.attempt(client, task, attempt)?;
     }
-    let Some(OutcomeRun { state, exit_code, cause, .. }) =
-        run.filter(|it| it.state != TaskState::Cancelled)
+    let Some(OutcomeRange { state, exit_code, cause, .. }) =
+        range.filter(|it| it.state != TaskState::Cancelled)
     else {
         return Ok(());
     };
@@ -308,7 +308,7 @@ fn show_failed(
     only: Option<TaskIndex>,
     printer: &mut Printer<'_>,
 ) -> Result<(), Failure> {
-    let failed = client.tasks_in(whole, &|run| run.state == TaskState::Failed).or_fail()?;
+    let failed = client.tasks_in(whole, &|range| range.state == TaskState::Failed).or_fail()?;
     let mut outputs = client.outputs_in(whole, &failed);
     while let Some(mut log) = outputs.next_task().or_fail()? {
         if only.is_none_or(|task| task.0 == log.task_index) {

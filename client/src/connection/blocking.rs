@@ -25,7 +25,7 @@ use crate::files::protection::{LiveStamp, Protection};
 use crate::files::rehearsal::Rehearsal;
 use crate::files::source::plan_file;
 use crate::logic::answers::{
-    Answer, DescribedJob, JobSummary, KeyValue, NodeSummary, OutcomeRun, SegmentTasks,
+    Answer, DescribedJob, JobSummary, KeyValue, NodeSummary, OutcomeRange, SegmentTasks,
 };
 use crate::logic::files::FilePlan;
 use crate::logic::jobs::{
@@ -366,15 +366,15 @@ impl Client {
         }
     }
 
-    /// Lists the outcomes of a job's tasks as runs, starting at `first_task`.
+    /// Lists the outcomes of a job's tasks as ranges, starting at `first_task`.
     pub fn outcomes(
         &self,
         job: JobId,
         first_task: u64,
         limit: u32,
-    ) -> Result<Page<OutcomeRun, u64>, ClientError> {
+    ) -> Result<Page<OutcomeRange, u64>, ClientError> {
         match self.request(Request::Outcomes { job, first_task, limit })? {
-            Answer::Outcomes { runs, next } => Ok(Page { items: runs, next }),
+            Answer::Outcomes { ranges, next } => Ok(Page { items: ranges, next }),
             _ => Err(ClientError::OtherAnswer),
         }
     }

@@ -12,7 +12,7 @@ use proto::status::{Reason, Role, TaskState};
 use crate::connection::blocking::Client;
 use crate::connection::direct::{DirectConnections, NodeReply, ReadProgress};
 use crate::error::ClientError;
-use crate::logic::answers::{Answer, JobSummary, NodeSummary, OutcomeRun};
+use crate::logic::answers::{Answer, JobSummary, NodeSummary, OutcomeRange};
 use crate::logic::explain::{Reply, ReportedReason, explain_query, merge, read_reply};
 use crate::logic::jobs::{JobSelector, Request};
 use crate::logic::live::{Activity, activity_query, read_activities};
@@ -25,7 +25,7 @@ const WORKERS: usize = 64;
 pub struct TaskExplanation {
     pub job: JobSummary,
     /// The outcome of the task according to the masters, if the query was for a task.
-    pub task: Option<OutcomeRun>,
+    pub task: Option<OutcomeRange>,
     /// The CPU that a task requires, in thousandths of a CPU.
     pub cpu_milli: u64,
     /// The memory that a task requires, in bytes, or 0 if the job does not specify it.
@@ -72,8 +72,8 @@ impl Client {
             silent: Vec::new(),
             nodes: Vec::new(),
         };
-        let has_outcome = |run: &OutcomeRun| {
-            matches!(run.state, TaskState::Done | TaskState::Failed | TaskState::Cancelled)
+        let has_outcome = |range: &OutcomeRange| {
+            matches!(range.state, TaskState::Done | TaskState::Failed | TaskState::Cancelled)
         };
         if explained.job.state.is_final() || explained.task.as_ref().is_some_and(has_outcome) {
             explained.told = merge(master.told, Vec::new(), Vec::new());

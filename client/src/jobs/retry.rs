@@ -19,15 +19,15 @@ use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::files::named_files::program_in_place;
 use crate::files::named_files::{NamedFiles, local_start};
-use crate::logic::answers::OutcomeRun;
+use crate::logic::answers::OutcomeRange;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::Lineage;
 
-/// The maximum number of runs in a retry. At up to ten bytes each, they fit into a description
+/// The maximum number of ranges in a retry. At up to ten bytes each, they fit into a description
 /// file.
-const RUNS: usize = 400_000;
+const RANGES: usize = 400_000;
 
-const _: () = assert!(10 * RUNS < limits::DESCRIPTION_FILE_BYTES);
+const _: () = assert!(10 * RANGES < limits::DESCRIPTION_FILE_BYTES);
 
 /// The warning for `--in-place --only-changed`.
 pub const EARLIER_FILES: &str = "with --in-place, --only-changed leaves out the files of \
@@ -107,14 +107,14 @@ impl Client {
         job: JobId,
         change: impl FnOnce(&mut JobDescription, &mut Options),
     ) -> Result<Option<Retried>, ClientError> {
-        self.retry_chosen(other, &|run| states.contains(&run.state), job, change)
+        self.retry_chosen(other, &|range| states.contains(&range.state), job, change)
     }
 
     /// Works like [`Client::retry_with`], for the tasks whose outcomes `is_chosen` accepts.
     pub fn retry_chosen(
         &self,
         other: JobId,
-        is_chosen: &dyn Fn(&OutcomeRun) -> bool,
+        is_chosen: &dyn Fn(&OutcomeRange) -> bool,
         job: JobId,
         change: impl FnOnce(&mut JobDescription, &mut Options),
     ) -> Result<Option<Retried>, ClientError> {
@@ -129,13 +129,13 @@ impl Client {
     pub fn draft_retry(
         &self,
         whole: &Lineage,
-        is_chosen: &dyn Fn(&OutcomeRun) -> bool,
+        is_chosen: &dyn Fn(&OutcomeRange) -> bool,
         job: JobId,
     ) -> Result<Option<RetryDraft>, ClientError> {
         let before = whole.summary();
         let all = self.whole(self.first_job(&before)?)?.before(job);
         let (tasks, is_repeated) = all.repeatable(whole.id(), self.tasks_in(whole, is_chosen)?);
-        let task_count: u64 = tasks.iter().map(|run| run.end - run.start).sum();
+        let task_count: u64 = tasks.iter().map(|range| range.end - range.start).sum();
         if task_count == 0 {
             return Ok(None);
         }
@@ -155,9 +155,9 @@ impl Client {
             options.after = self.still_running(&options)?;
         }
         let numbering = Numbering::or_same(self.retried_tasks(whole.id())?.map(|it| it.tasks));
-        let tasks = joined(tasks.into_iter().flat_map(|run| numbering.numbers(run)));
-        if tasks.len() > RUNS {
-            return Err(ClientError::TooScattered { runs: tasks.len() });
+        let tasks = joined(tasks.into_iter().flat_map(|range| numbering.numbers(range)));
+        if tasks.len() > RANGES {
+            return Err(ClientError::TooScattered { ranges: tasks.len() });
         }
         description.retry = Some(Retry { job: first, tasks });
         description.is_held = false;
@@ -263,8 +263,8 @@ impl Client {
         if matches!(description.runtime, Runtime::Noop(_))
             && description.encode().is_ok_and(|it| it.len() > limits::DESCRIPTION_BYTES)
         {
-            let runs = description.retry.map_or(0, |retry| retry.tasks.len());
-            return Err(ClientError::TooScattered { runs });
+            let ranges = description.retry.map_or(0, |retry| retry.tasks.len());
+            return Err(ClientError::TooScattered { ranges });
         }
         let submission = self.submission_with(job, task_count, (description, &options), script)?;
         let submission = Submission { stored_round, ..submission };

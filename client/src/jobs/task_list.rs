@@ -71,7 +71,7 @@ impl JobTasks {
     /// Returns the number of tasks.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.origins.iter().map(|run| run.end - run.start).sum()
+        self.origins.iter().map(|range| range.end - range.start).sum()
     }
 
     /// Iterates over the `{index}` and the line of each task.

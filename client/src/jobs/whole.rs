@@ -24,14 +24,14 @@ use proto::wire::{bytes_of, items_of};
 use crate::connection::blocking::Client;
 use crate::connection::reply::unreadable;
 use crate::error::ClientError;
-use crate::logic::answers::{JobSummary, OutcomeRun, read_job};
+use crate::logic::answers::{JobSummary, OutcomeRange, read_job};
 use crate::logic::jobs::JobSelector;
 use crate::logic::whole::{Lineage, Part};
 
-/// The number of jobs or runs in one request.
+/// The number of jobs or ranges in one request.
 const PAGE: u32 = 1_000;
 
-/// The limits of the wholes that a client remembers. A run takes about 80 bytes.
+/// The limits of the wholes that a client remembers. A range takes about 80 bytes.
 const KEPT_WHOLES: usize = 256;
 const KEPT_RUNS: usize = 1_000_000;
 
@@ -151,7 +151,7 @@ impl Client {
             // Of two open parts, one may have overtaken the other since they were listed.
             if part.entry.overtaken_count > 0 || finished.is_none() && open_count > 1 {
                 let tasks = self.overtaken_tasks(part.id())?.into_iter();
-                part.overtaken = tasks.flat_map(|run| part.numbering.numbers(run)).collect();
+                part.overtaken = tasks.flat_map(|range| part.numbering.numbers(range)).collect();
             }
         }
         let whole = match before {
@@ -159,10 +159,10 @@ impl Client {
             None => Lineage::of(parts),
         };
         let mut kept = kept();
-        let mut run_count = 0;
+        let mut range_count = 0;
         kept.retain(|other| {
-            run_count += other.parts().iter().map(|part| part.outcomes.len()).sum::<usize>();
-            other.id() != first && run_count <= KEPT_RUNS
+            range_count += other.parts().iter().map(|part| part.outcomes.len()).sum::<usize>();
+            other.id() != first && range_count <= KEPT_RUNS
         });
         kept.insert(0, whole.clone());
         kept.truncate(KEPT_WHOLES);
@@ -177,15 +177,15 @@ impl Client {
     ) -> Result<Numbering, ClientError> {
         let all = std::iter::once(0..task_count).collect();
         let of_first = Numbering::of(self.retried_tasks(first)?.map_or(all, |chosen| chosen.tasks));
-        let runs = self.retried_tasks(retry)?.into_iter().flat_map(|chosen| chosen.tasks);
-        Ok(Numbering::of(runs.flat_map(|run| of_first.positions(run))))
+        let ranges = self.retried_tasks(retry)?.into_iter().flat_map(|chosen| chosen.tasks);
+        Ok(Numbering::of(ranges.flat_map(|range| of_first.positions(range))))
     }
 
-    fn outcomes_of_part(&self, part: &Part) -> Result<Vec<OutcomeRun>, ClientError> {
+    fn outcomes_of_part(&self, part: &Part) -> Result<Vec<OutcomeRange>, ClientError> {
         let mut all = Vec::new();
-        self.each_outcome(part.id(), |run| {
-            let numbers = part.numbering.numbers(run.tasks.clone());
-            all.extend(numbers.map(|tasks| OutcomeRun { tasks, ..run }));
+        self.each_outcome(part.id(), |range| {
+            let numbers = part.numbering.numbers(range.tasks.clone());
+            all.extend(numbers.map(|tasks| OutcomeRange { tasks, ..range }));
         })?;
         Ok(all)
     }
@@ -193,7 +193,7 @@ impl Client {
     pub(crate) fn each_outcome(
         &self,
         job: JobId,
-        mut visit: impl FnMut(OutcomeRun),
+        mut visit: impl FnMut(OutcomeRange),
     ) -> Result<(), ClientError> {
         let mut next = Some(0);
         while let Some(first) = next {
@@ -229,7 +229,8 @@ impl Client {
     /// Cancels tasks of a whole job, in each part that may still run them.
     pub fn cancel_tasks(&self, whole: &Lineage, tasks: &[Range<u64>]) -> Result<(), ClientError> {
         whole.open_parts().try_for_each(|part| {
-            let own = joined(tasks.iter().flat_map(|run| part.numbering.positions(run.clone())));
+            let own =
+                joined(tasks.iter().flat_map(|range| part.numbering.positions(range.clone())));
             let cancel = TaskCancel { job_uuid: part.id().to_wire(), ..TaskCancel::default() };
             self.send_ranges(&cancel, &own)
         })
@@ -238,9 +239,9 @@ impl Client {
     pub(crate) fn send_ranges(
         &self,
         request: &impl Question,
-        runs: &[Range<u64>],
+        tasks: &[Range<u64>],
     ) -> Result<(), ClientError> {
-        let ranges: Vec<_> = runs.iter().map(TaskRange::of).collect();
+        let ranges: Vec<_> = tasks.iter().map(TaskRange::of).collect();
         ranges
             .chunks(TaskRange::PER_REQUEST)
             .try_for_each(|chunk| self.ask(request, &[bytes_of(chunk)]).map(drop))

@@ -106,7 +106,7 @@ pub struct DescribedJob {
 
 /// Consecutive tasks with the same outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OutcomeRun {
+pub struct OutcomeRange {
     pub tasks: Range<u64>,
     pub state: TaskState,
     /// The cause of that state.
@@ -210,12 +210,12 @@ pub enum Answer {
     },
     /// Outcomes in task order, without gaps.
     Outcomes {
-        runs: Vec<OutcomeRun>,
+        ranges: Vec<OutcomeRange>,
         /// The `first_task` of the next page, or `None` on the last page.
         next: Option<u64>,
     },
     Segments {
-        /// The runs of tasks that were accepted from each segment.
+        /// The ranges of tasks that were accepted from each segment.
         ranges: Vec<SegmentTasks>,
         /// The `after` of the next page, or `None` on the last page.
         next: Option<u64>,
@@ -533,7 +533,7 @@ fn read_outcomes(
     if JobId::from(page.job_uuid) != job {
         return Err(wrong("job_uuid"));
     }
-    let mut runs = Vec::new();
+    let mut ranges = Vec::new();
     let mut expected = first_task;
     for item in items_of::<TaskOutcome>(outcomes).ok_or(wrong("outcomes"))? {
         let tasks = tasks::<TaskOutcomes>(item.first_task, item.task_count)?;
@@ -541,7 +541,7 @@ fn read_outcomes(
             return Err(wrong("first_task"));
         }
         expected = tasks.end;
-        runs.push(OutcomeRun {
+        ranges.push(OutcomeRange {
             tasks,
             state: TaskState::from_wire(item.state).ok_or(wrong("state"))?,
             cause: Cause::from_wire(item.cause).ok_or(wrong("cause"))?,
@@ -554,7 +554,7 @@ fn read_outcomes(
     if next.is_some_and(|next| next <= first_task) {
         return Err(wrong("next_task"));
     }
-    Ok((Answer::Outcomes { runs, next }, LogIndex(page.index)))
+    Ok((Answer::Outcomes { ranges, next }, LogIndex(page.index)))
 }
 
 fn read_segments(record: &Record<'_>, job: JobId) -> Result<(Answer, LogIndex), RecordError> {

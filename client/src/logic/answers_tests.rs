@@ -136,10 +136,13 @@ fn outcomes_have_neither_gaps_nor_unknown_values() {
     };
     let mut reader = AnswerReader::of(&request);
     let good = page(&[item(5, 2, 2), item(7, 3, 3)], 10);
-    let Ok(Some((Answer::Outcomes { runs, next }, _))) = read(&mut reader, &good) else {
+    let Ok(Some((Answer::Outcomes { ranges, next }, _))) = read(&mut reader, &good) else {
         panic!("no outcomes");
     };
-    assert_eq!((runs[1].tasks.clone(), runs[1].state, next), (7..10, TaskState::Failed, Some(10)));
+    assert_eq!(
+        (ranges[1].tasks.clone(), ranges[1].state, next),
+        (7..10, TaskState::Failed, Some(10))
+    );
     for (items, next) in [
         (vec![item(6, 1, 2)], 0),
         (vec![item(5, 1, 2), item(7, 1, 2)], 0),

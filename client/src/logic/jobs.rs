@@ -211,7 +211,7 @@ pub enum Request {
         job: JobId,
         /// The first task to list.
         first_task: u64,
-        /// The maximum number of runs.
+        /// The maximum number of ranges.
         limit: u32,
     },
     /// List the segments of a job.

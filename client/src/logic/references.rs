@@ -277,11 +277,11 @@ fn is_used(wanted: &SegmentUse, output: &OutputEntry) -> bool {
     let task = output.task_index;
     let kind = OutputKind::from_wire(output.kind);
     match wanted {
-        SegmentUse::Outcomes(runs) => runs
-            .get(runs.partition_point(|run| run.end <= task))
+        SegmentUse::Outcomes(ranges) => ranges
+            .get(ranges.partition_point(|range| range.end <= task))
             .is_some_and(|it| it.contains(&task)),
-        SegmentUse::Streams(run) => {
-            run.contains(&task) && matches!(kind, Some(OutputKind::Stdout | OutputKind::Stderr))
+        SegmentUse::Streams(range) => {
+            range.contains(&task) && matches!(kind, Some(OutputKind::Stdout | OutputKind::Stderr))
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use proto::ids::{MachineId, NodeId, RingVersion};
 use proto::limits;
 use proto::messages::node::{
-    OlderRing, RegisterRun, RingMember, RingNode, RingReply, RingStatus, StorageProgress,
+    OlderRing, RegisterRange, RingMember, RingNode, RingReply, RingStatus, StorageProgress,
 };
 use proto::record::{Record, RecordError};
 use proto::register::{Part, part_count};
@@ -114,12 +114,12 @@ pub struct RingReport {
 
 /// Decodes a `ring_reply`. Public for callers that query the masters without a session.
 pub fn read_ring(record: &Record<'_>) -> Result<RingAnswer, RecordError> {
-    let (reply, [members, texts, older, older_members, runs]) = record.open::<RingReply, 5>()?;
+    let (reply, [members, texts, older, older_members, ranges]) = record.open::<RingReply, 5>()?;
     let wrong = value::<RingReply>;
     let members = items_of::<RingMember>(members).ok_or(wrong("members"))?;
     let older = items_of::<OlderRing>(older).ok_or(wrong("older"))?;
     let older_members = items_of::<RingMember>(older_members).ok_or(wrong("older_members"))?;
-    let runs = items_of::<RegisterRun>(runs).ok_or(wrong("registers"))?;
+    let ranges = items_of::<RegisterRange>(ranges).ok_or(wrong("registers"))?;
     let replica_count = reply.replica_count as usize;
     if replica_count > limits::RING_MEMBERS {
         return Err(wrong("replica_count"));
@@ -141,7 +141,7 @@ pub fn read_ring(record: &Record<'_>) -> Result<RingAnswer, RecordError> {
         register_versions,
         sweep_round,
     };
-    answer.register_versions = register_versions_of(&answer, runs).ok_or(wrong("registers"))?;
+    answer.register_versions = register_versions_of(&answer, ranges).ok_or(wrong("registers"))?;
     Ok(answer)
 }
 
@@ -209,18 +209,18 @@ fn read_older(
     if members.is_empty() { Ok(versions) } else { Err(wrong("older_member_count")) }
 }
 
-/// Returns the version of each register shard. Without runs, all shards use the newest version.
-/// Returns `None` if the runs do not cover exactly all shards or name an unknown version.
-fn register_versions_of(answer: &RingAnswer, runs: &[RegisterRun]) -> Option<Vec<RingVersion>> {
+/// Returns the version of each register shard. Without ranges, all shards use the newest version.
+/// Returns `None` if the ranges do not cover exactly all shards or name an unknown version.
+fn register_versions_of(answer: &RingAnswer, ranges: &[RegisterRange]) -> Option<Vec<RingVersion>> {
     let count = part_count(&answer.ring) as usize;
-    if runs.is_empty() {
+    if ranges.is_empty() {
         return Some(vec![answer.ring.version(); count]);
     }
     let mut versions = Vec::with_capacity(count);
-    for run in runs {
-        let version = RingVersion(run.ring_version);
+    for range in ranges {
+        let version = RingVersion(range.ring_version);
         answer.of_version(version)?;
-        let end = versions.len().checked_add(usize::try_from(run.part_count).ok()?)?;
+        let end = versions.len().checked_add(usize::try_from(range.part_count).ok()?)?;
         if end > count {
             return None;
         }
@@ -295,16 +295,21 @@ pub(super) mod tests {
         OlderRing { ring_version, member_count, holds_blocks }
     }
 
-    fn run(part_count: u32, ring_version: u64) -> RegisterRun {
-        RegisterRun { part_count, ring_version }
+    fn range(part_count: u32, ring_version: u64) -> RegisterRange {
+        RegisterRange { part_count, ring_version }
     }
 
     /// Returns version 7 with two nodes. Node 2 was not in version 6, and node 3 has left.
     pub(in crate::logic) fn ring_record() -> Vec<u8> {
-        record(16, "", &[older(6, 2, 1), older(4, 1, 0)], &[run(10, 7), run(6, 4)])
+        record(16, "", &[older(6, 2, 1), older(4, 1, 0)], &[range(10, 7), range(6, 4)])
     }
 
-    fn record(partitions: u64, rest: &str, older: &[OlderRing], runs: &[RegisterRun]) -> Vec<u8> {
+    fn record(
+        partitions: u64,
+        rest: &str,
+        older: &[OlderRing],
+        ranges: &[RegisterRange],
+    ) -> Vec<u8> {
         let members = [member(1, "tcp://one:1"), member(2, "tcp://second:2")];
         let left = [member(1, "tcp://old:1"), member(3, "tcp://left:3"), member(3, "")];
         let reply = RingReply {
@@ -319,7 +324,7 @@ pub(super) mod tests {
             texts.as_bytes(),
             bytes_of(older),
             bytes_of(&left),
-            bytes_of(runs),
+            bytes_of(ranges),
         ];
         encode(&reply, &parts)
     }
@@ -352,7 +357,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn without_runs_all_shards_use_the_newest_version() {
+    fn without_ranges_all_shards_use_the_newest_version() {
         let answer = read(&record(16, "", &[older(6, 3, 1)], &[])).unwrap_err();
         assert_eq!(answer, value::<RingReply>("members"), "a node twice");
         let answer = read(&record(16, "", &[older(6, 2, 1), older(5, 1, 1)], &[])).unwrap();
@@ -369,10 +374,10 @@ pub(super) mod tests {
             ("a version that is newer", record(16, "", &[older(8, 3, 1)], &[])),
             ("members of nobody", record(16, "", &[older(6, 2, 1)], &[])),
             ("too few members", record(16, "", &[older(6, 2, 1), older(4, 2, 0)], &[])),
-            ("too many parts", record(16, "", &all, &[run(10, 7), run(7, 6)])),
-            ("too few parts", record(16, "", &all, &[run(15, 7)])),
-            ("an unknown version of a part", record(16, "", &all, &[run(16, 5)])),
-            ("parts beyond counting", record(16, "", &all, &[run(u32::MAX, 7), run(17, 7)])),
+            ("too many parts", record(16, "", &all, &[range(10, 7), range(7, 6)])),
+            ("too few parts", record(16, "", &all, &[range(15, 7)])),
+            ("an unknown version of a part", record(16, "", &all, &[range(16, 5)])),
+            ("parts beyond counting", record(16, "", &all, &[range(u32::MAX, 7), range(17, 7)])),
         ] {
             assert!(read(&wrong).is_err(), "{what}");
         }

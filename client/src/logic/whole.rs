@@ -14,7 +14,7 @@ use proto::messages::part::PartEntry;
 use proto::status::{JobState, TaskState};
 use proto::time::Duration;
 
-use super::answers::{JobSummary, OutcomeRun};
+use super::answers::{JobSummary, OutcomeRange};
 
 /// A whole job at one moment: a first job and its retries, or one retry alone.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub struct Lineage {
     parts: Vec<Part>,
     /// The outcomes that count, in order, each with the place of its part. Empty for a single part,
     /// whose outcomes stay with the masters.
-    runs: Arc<[(OutcomeRun, usize)]>,
+    ranges: Arc<[(OutcomeRange, usize)]>,
 }
 
 /// One job of a whole.
@@ -34,7 +34,7 @@ pub struct Part {
     /// The numbers of its tasks in the whole.
     pub(crate) numbering: Arc<Numbering>,
     /// Its outcomes under those numbers, if the whole has several parts.
-    pub(crate) outcomes: Arc<[OutcomeRun]>,
+    pub(crate) outcomes: Arc<[OutcomeRange]>,
     /// The numbers of its done tasks that another open part had done before.
     pub(crate) overtaken: Arc<[Range<u64>]>,
 }
@@ -96,20 +96,23 @@ impl Part {
     }
 
     /// Returns its outcomes of one rank.
-    fn ranked(&self, rank: Rank) -> Vec<OutcomeRun> {
-        let pieces = |run: &OutcomeRun| {
-            let overtaken = within(&self.overtaken, run.tasks.clone());
-            match (rank, run.state) {
-                (Rank::Done, TaskState::Done) => gaps(run.tasks.clone(), overtaken),
+    fn ranked(&self, rank: Rank) -> Vec<OutcomeRange> {
+        let pieces = |range: &OutcomeRange| {
+            let overtaken = within(&self.overtaken, range.tasks.clone());
+            match (rank, range.state) {
+                (Rank::Done, TaskState::Done) => gaps(range.tasks.clone(), overtaken),
                 (Rank::Overtaken, TaskState::Done) => overtaken.collect(),
-                (Rank::Open, TaskState::Queued) => vec![run.tasks.clone()],
+                (Rank::Open, TaskState::Queued) => vec![range.tasks.clone()],
                 (Rank::Unsuccessful, TaskState::Done | TaskState::Queued) => Vec::new(),
-                (Rank::Unsuccessful, _) => vec![run.tasks.clone()],
+                (Rank::Unsuccessful, _) => vec![range.tasks.clone()],
                 _ => Vec::new(),
             }
         };
-        let runs = self.outcomes.iter();
-        runs.flat_map(|run| pieces(run).into_iter().map(|tasks| OutcomeRun { tasks, ..*run }))
+        let ranges = self.outcomes.iter();
+        ranges
+            .flat_map(|range| {
+                pieces(range).into_iter().map(|tasks| OutcomeRange { tasks, ..*range })
+            })
             .collect()
     }
 
@@ -126,7 +129,7 @@ impl Part {
 }
 
 impl Lineage {
-    /// The runs that select every task.
+    /// The ranges that select every task.
     pub const ALL: &[Range<u64>] = std::slice::from_ref(&(0..u64::MAX));
 
     /// Joins parts, which are in the order of their submission. There is at least one.
@@ -146,24 +149,26 @@ impl Lineage {
             ranks.swap(1, 2);
         }
         let mut taken = RangeSet::default();
-        let mut runs = Vec::new();
+        let mut ranges = Vec::new();
         for (rank, order) in ranks {
             for &at in order {
-                for run in parts[at].ranked(rank) {
-                    let free = taken.insert_new(run.tasks.clone());
-                    runs.extend(free.into_iter().map(|tasks| (OutcomeRun { tasks, ..run }, at)));
+                for range in parts[at].ranked(rank) {
+                    let free = taken.insert_new(range.tasks.clone());
+                    ranges.extend(
+                        free.into_iter().map(|tasks| (OutcomeRange { tasks, ..range }, at)),
+                    );
                 }
             }
         }
-        runs.sort_by_key(|(run, _)| run.tasks.start);
-        Lineage { parts, runs: runs.into() }
+        ranges.sort_by_key(|(range, _)| range.tasks.start);
+        Lineage { parts, ranges: ranges.into() }
     }
 
     /// Works like [`Lineage::of`], but decides nothing again if the outcomes are those of `self`.
     pub(crate) fn renewed(&self, parts: Vec<Part>) -> Lineage {
         let outcomes = |part: &Part| Arc::as_ptr(&part.outcomes).addr();
         match parts.iter().map(outcomes).eq(self.parts.iter().map(outcomes)) {
-            true => Lineage { parts, runs: Arc::clone(&self.runs) },
+            true => Lineage { parts, ranges: Arc::clone(&self.ranges) },
             false => Lineage::of(parts),
         }
     }
@@ -181,7 +186,7 @@ impl Lineage {
     /// Returns the first job without its retries.
     #[must_use]
     pub fn first_alone(&self) -> Lineage {
-        Lineage { parts: self.parts[..1].to_vec(), runs: Arc::default() }
+        Lineage { parts: self.parts[..1].to_vec(), ranges: Arc::default() }
     }
 
     /// Returns the UUID of the whole, which is that of its first job.
@@ -230,11 +235,12 @@ impl Lineage {
 
     /// Returns the outcomes that count for these tasks, each with the place of its part. There are
     /// none unless it [has retries](Lineage::has_retries).
-    pub fn outcomes(&self, tasks: Range<u64>) -> impl Iterator<Item = (OutcomeRun, usize)> {
-        let rest = &self.runs[self.runs.partition_point(|(run, _)| run.tasks.end <= tasks.start)..];
-        rest.iter().map_while(move |(run, part)| {
-            let tasks = run.tasks.start.max(tasks.start)..run.tasks.end.min(tasks.end);
-            (!tasks.is_empty()).then_some((OutcomeRun { tasks, ..*run }, *part))
+    pub fn outcomes(&self, tasks: Range<u64>) -> impl Iterator<Item = (OutcomeRange, usize)> {
+        let rest = &self.ranges
+            [self.ranges.partition_point(|(range, _)| range.tasks.end <= tasks.start)..];
+        rest.iter().map_while(move |(range, part)| {
+            let tasks = range.tasks.start.max(tasks.start)..range.tasks.end.min(tasks.end);
+            (!tasks.is_empty()).then_some((OutcomeRange { tasks, ..*range }, *part))
         })
     }
 
@@ -270,7 +276,7 @@ impl Lineage {
             }));
         }
         let mut all: Vec<Portion> = Vec::new();
-        for (OutcomeRun { tasks, .. }, part) in self.outcomes(tasks) {
+        for (OutcomeRange { tasks, .. }, part) in self.outcomes(tasks) {
             let first = tasks.start;
             let (_, TaskIndex(start)) = self.locate(tasks.start);
             let end = start + (tasks.end - first);
@@ -285,7 +291,7 @@ impl Lineage {
     /// Returns for each part the positions of those ascending `tasks` for which it counts.
     pub(crate) fn counted(&self, tasks: &[Range<u64>]) -> Vec<Vec<Range<u64>>> {
         let mut counted = vec![Vec::new(); self.parts.len()];
-        for portion in tasks.iter().flat_map(|run| self.portions(run.clone())) {
+        for portion in tasks.iter().flat_map(|range| self.portions(range.clone())) {
             push(&mut counted[portion.part], portion.tasks);
         }
         counted
@@ -299,12 +305,12 @@ impl Lineage {
         let Some(own) = own else { return (tasks, false) };
         let mut kept = Vec::new();
         let mut is_repeated = false;
-        let numbers = tasks.into_iter().flat_map(|run| own.numbering.numbers(run));
-        for (run, part) in numbers.flat_map(|run| self.outcomes(run)) {
+        let numbers = tasks.into_iter().flat_map(|range| own.numbering.numbers(range));
+        for (range, part) in numbers.flat_map(|range| self.outcomes(range)) {
             let other = &self.parts[part].summary;
-            is_repeated |= matches!(run.state, TaskState::Done | TaskState::Queued);
-            if run.state != TaskState::Done || other.state.is_final() || other.job == job {
-                own.numbering.positions(run.tasks).for_each(|run| push(&mut kept, run));
+            is_repeated |= matches!(range.state, TaskState::Done | TaskState::Queued);
+            if range.state != TaskState::Done || other.state.is_final() || other.job == job {
+                own.numbering.positions(range.tasks).for_each(|range| push(&mut kept, range));
             }
         }
         (kept, is_repeated)
@@ -316,12 +322,12 @@ impl Lineage {
         self.parts.iter().enumerate().filter(move |(at, _)| !counted[*at].is_empty())
     }
 
-    fn in_state(&self, state: TaskState) -> impl Iterator<Item = &OutcomeRun> {
-        self.runs.iter().map(|(run, _)| run).filter(move |run| run.state == state)
+    fn in_state(&self, state: TaskState) -> impl Iterator<Item = &OutcomeRange> {
+        self.ranges.iter().map(|(range, _)| range).filter(move |range| range.state == state)
     }
 
     fn count(&self, state: TaskState) -> u64 {
-        self.in_state(state).map(|run| run.tasks.end - run.tasks.start).sum()
+        self.in_state(state).map(|range| range.tasks.end - range.tasks.start).sum()
     }
 
     /// Returns the number of tasks that are cancelled.
@@ -373,17 +379,18 @@ impl Lineage {
         let all = || self.parts.iter().map(|part| &part.summary);
         let [done_count, failed_count, open_count] =
             [TaskState::Done, TaskState::Failed, TaskState::Queued].map(|state| self.count(state));
-        let has_failed = |(run, part): &(OutcomeRun, usize)| {
-            run.state == TaskState::Failed && self.parts[*part].summary.state != JobState::Cancelled
+        let has_failed = |(range, part): &(OutcomeRange, usize)| {
+            range.state == TaskState::Failed
+                && self.parts[*part].summary.state != JobState::Cancelled
         };
         let state = match (open_count, failed_count) {
             (1.., 0) if done_count == 0 => JobState::Queued,
             (1.., _) => JobState::Running,
             _ if done_count == first.task_count => JobState::Done,
-            _ if self.runs.iter().any(has_failed) => JobState::Failed,
+            _ if self.ranges.iter().any(has_failed) => JobState::Failed,
             _ => JobState::Cancelled,
         };
-        let exit_codes = self.in_state(TaskState::Failed).map(|run| run.exit_code);
+        let exit_codes = self.in_state(TaskState::Failed).map(|range| range.exit_code);
         JobSummary {
             name: all().rfind(|part| !part.name.is_empty()).unwrap_or(newest).name.clone(),
             state,
@@ -412,7 +419,7 @@ impl Lineage {
 
     /// Returns the log time of the last result that counts. A needless retry may run for longer.
     fn last_result(&self) -> Option<Duration> {
-        let ends = self.runs.iter().map(|(_, at)| &self.parts[*at]);
+        let ends = self.ranges.iter().map(|(_, at)| &self.parts[*at]);
         ends.map(|part| part.last_result().unwrap_or(end_or_now(&part.summary))).max()
     }
 

@@ -29,11 +29,11 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub struct Accounting<'a> {
     client: &'a Client,
     listed: SegmentMap,
-    /// Runs of tasks, each with the segment that is recorded for it, in task order.
-    runs: Vec<(Range<u64>, FileId)>,
+    /// Ranges of tasks, each with the segment that is recorded for it, in task order.
+    ranges: Vec<(Range<u64>, FileId)>,
     /// The cached entries, sorted by task and attempt.
     segments: SegmentCache<Vec<AccountingEntry>>,
-    /// The index in `runs` of the run that is being read.
+    /// The index in `ranges` of the range that is being read.
     at: usize,
     next_task: u64,
 }
@@ -47,7 +47,7 @@ impl Client {
         let mut accounting = Accounting {
             client: self,
             listed: SegmentMap::new(job),
-            runs: Vec::new(),
+            ranges: Vec::new(),
             segments: SegmentCache::new(job),
             at: 0,
             next_task: 0,
@@ -65,9 +65,9 @@ impl Accounting<'_> {
     /// [`ClientError`] if the masters do not answer.
     pub fn look_again(&mut self) -> Result<(), ClientError> {
         self.listed.look_again();
-        self.runs.extend(self.listed.read(self.client)?);
-        self.runs.sort_by_key(|(tasks, _)| tasks.start);
-        self.at = self.runs.partition_point(|(tasks, _)| tasks.end <= self.next_task);
+        self.ranges.extend(self.listed.read(self.client)?);
+        self.ranges.sort_by_key(|(tasks, _)| tasks.start);
+        self.at = self.ranges.partition_point(|(tasks, _)| tasks.end <= self.next_task);
         Ok(())
     }
 
@@ -94,14 +94,14 @@ impl Accounting<'_> {
     /// Returns the number of tasks that have a segment. A few of them may still lack an entry.
     #[must_use]
     pub fn listed_count(&self) -> u64 {
-        self.runs.iter().map(|(tasks, _)| tasks.end - tasks.start).sum()
+        self.ranges.iter().map(|(tasks, _)| tasks.end - tasks.start).sum()
     }
 
     /// Returns the segment that is recorded for a task, if any.
     #[must_use]
     pub fn segment_of(&self, task: TaskIndex) -> Option<FileId> {
-        let before = self.runs.partition_point(|(tasks, _)| tasks.start <= task.0);
-        let (tasks, segment) = self.runs.get(before.checked_sub(1)?)?;
+        let before = self.ranges.partition_point(|(tasks, _)| tasks.start <= task.0);
+        let (tasks, segment) = self.ranges.get(before.checked_sub(1)?)?;
         tasks.contains(&task.0).then_some(*segment)
     }
 
@@ -125,8 +125,8 @@ impl Accounting<'_> {
     ) -> Result<T, ClientError> {
         match read(self) {
             Err(error) if error.missing_block().is_some() => {
-                self.runs = self.listed.relocate(self.client, &self.runs)?;
-                self.at = self.runs.partition_point(|(tasks, _)| tasks.end <= self.next_task);
+                self.ranges = self.listed.relocate(self.client, &self.ranges)?;
+                self.at = self.ranges.partition_point(|(tasks, _)| tasks.end <= self.next_task);
                 read(self)
             }
             other => other,
@@ -140,7 +140,7 @@ impl Accounting<'_> {
     }
 
     fn next_listed(&mut self) -> Result<Option<AccountingEntry>, ClientError> {
-        while let Some((tasks, segment)) = self.runs.get(self.at) {
+        while let Some((tasks, segment)) = self.ranges.get(self.at) {
             let wanted = tasks.start.max(self.next_task)..tasks.end;
             let (entries, end) =
                 self.segments.load(self.client, *segment, wanted.start, entries)?;

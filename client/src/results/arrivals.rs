@@ -88,8 +88,8 @@ impl Default for Results {
 }
 
 impl Results {
-    /// Adds tasks of an accepted job, as ascending runs. Each task arrives once: in order if
-    /// `in_order` is true, and otherwise as soon as it has ended. No arrival spans two runs. Add each
+    /// Adds tasks of an accepted job, as ascending ranges. Each task arrives once: in order if
+    /// `in_order` is true, and otherwise as soon as it has ended. No arrival spans two ranges. Add each
     /// job only once.
     pub fn add(&self, job: JobId, tasks: &[Range<u64>], in_order: bool) {
         lock(&self.inbox.added).0.push(Followed::new(job, tasks, in_order));

@@ -40,7 +40,7 @@ impl Client {
         Outputs { client: self, sections: self.sections(job, tasks), ready: VecDeque::new() }
     }
 
-    /// Works like [`Client::outputs`], for ascending runs of a whole job's tasks.
+    /// Works like [`Client::outputs`], for ascending ranges of a whole job's tasks.
     #[must_use]
     pub fn outputs_in(&self, whole: &Lineage, tasks: &[Range<u64>]) -> Outputs<'_> {
         Outputs { client: self, sections: self.sections_in(whole, tasks), ready: VecDeque::new() }
@@ -57,7 +57,7 @@ impl Client {
         }
         // Query the outcome first: it is never recorded before its outputs.
         let outcome = self.outcomes(job, task.0, 1)?.items.into_iter().next();
-        let state = outcome.map_or(TaskState::Queued, |run| run.state);
+        let state = outcome.map_or(TaskState::Queued, |range| range.state);
         if !matches!(state, TaskState::Done | TaskState::Failed) {
             return Err(ClientError::NotEnded { task: task.0, state });
         }

@@ -63,7 +63,7 @@ impl Client {
         self.listed_sections(job, vec![tasks], 0)
     }
 
-    /// Works like [`Client::sections`], for several runs of tasks in increasing order.
+    /// Works like [`Client::sections`], for several ranges of tasks in increasing order.
     #[must_use]
     pub fn sections_of(&self, job: JobId, tasks: Vec<Range<u64>>) -> Sections<'_> {
         self.listed_sections(job, tasks, 0)
@@ -204,7 +204,7 @@ pub struct Sections<'a> {
     ahead: Ahead,
     /// The position of the next page of the list.
     next_page: Option<u64>,
-    /// The runs of tasks listed so far, as a map from start to end.
+    /// The ranges of tasks listed so far, as a map from start to end.
     seen: RangeSet,
     /// The part of `seen` whose sections were returned.
     returned: RangeSet,
@@ -268,9 +268,9 @@ impl Sections<'_> {
             other => other,
         }?;
         if let Some(JobSection { tasks, head, .. }) = &next {
-            for run in tasks.iter() {
-                let end = run.end.min(head.last_task.saturating_add(1));
-                self.returned.insert(run.start.max(head.first_task).min(end)..end);
+            for range in tasks.iter() {
+                let end = range.end.min(head.last_task.saturating_add(1));
+                self.returned.insert(range.start.max(head.first_task).min(end)..end);
             }
         }
         Ok(next)
@@ -364,7 +364,7 @@ impl Sections<'_> {
             match self.listed.back_mut() {
                 Some((segment, ranges)) if *segment == item.segment => {
                     ranges.append(&mut new);
-                    // If a segment is listed twice, its runs may be out of order.
+                    // If a segment is listed twice, its ranges may be out of order.
                     ranges.sort_by_key(|range| range.start);
                 }
                 _ => self.listed.push_back((item.segment, new)),
@@ -390,7 +390,7 @@ impl Large {
     }
 }
 
-/// Returns the sections of a job that overlap the given sorted runs of tasks.
+/// Returns the sections of a job that overlap the given sorted ranges of tasks.
 pub(crate) fn wanted<'a>(
     index: &'a [SegmentSection],
     job: JobId,

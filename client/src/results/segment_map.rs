@@ -30,7 +30,7 @@ pub(crate) struct SegmentMap {
     job: JobId,
     /// The start of the last page that was read. New items are on that page or after it.
     page: u64,
-    /// The runs of tasks found in the list so far, as a map from start to end.
+    /// The ranges of tasks found in the list so far, as a map from start to end.
     seen: RangeSet,
 }
 
@@ -65,7 +65,7 @@ impl SegmentMap {
         Ok(self.unseen(listed))
     }
 
-    /// Returns the parts of the listed runs that were not seen before, in task order.
+    /// Returns the parts of the listed ranges that were not seen before, in task order.
     pub(crate) fn unseen(
         &mut self,
         listed: impl IntoIterator<Item = SegmentTasks>,
@@ -83,7 +83,7 @@ impl SegmentMap {
         new
     }
 
-    /// Returns the segments that hold these runs of tasks now, in task order. Call this when a
+    /// Returns the segments that hold these ranges of tasks now, in task order. Call this when a
     /// segment is missing: it may have been merged into another one and then garbage collected.
     ///
     /// # Errors
@@ -91,20 +91,20 @@ impl SegmentMap {
     pub(crate) fn relocate<'r>(
         &self,
         client: &Client,
-        runs: impl IntoIterator<Item = &'r (Range<u64>, FileId)>,
+        ranges: impl IntoIterator<Item = &'r (Range<u64>, FileId)>,
     ) -> Result<Vec<(Range<u64>, FileId)>, ClientError> {
         let listed = SegmentMap::new(self.job).read(client)?;
         let mut moved = Vec::new();
-        for (run, old) in runs {
-            let rest = &listed[listed.partition_point(|(it, _)| it.end <= run.start)..];
-            let mut next = run.start;
-            for (tasks, new) in rest.iter().take_while(|(it, _)| it.start < run.end) {
+        for (range, old) in ranges {
+            let rest = &listed[listed.partition_point(|(it, _)| it.end <= range.start)..];
+            let mut next = range.start;
+            for (tasks, new) in rest.iter().take_while(|(it, _)| it.start < range.end) {
                 // Tasks that are not listed any more keep their segment, and so stay an error.
                 moved.extend((next < tasks.start).then_some((next..tasks.start, *old)));
-                moved.push((tasks.start.max(next)..tasks.end.min(run.end), *new));
+                moved.push((tasks.start.max(next)..tasks.end.min(range.end), *new));
                 next = tasks.end;
             }
-            moved.extend((next < run.end).then_some((next..run.end, *old)));
+            moved.extend((next < range.end).then_some((next..range.end, *old)));
         }
         Ok(moved)
     }

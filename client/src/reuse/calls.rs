@@ -4,7 +4,7 @@
 //! the one attempt that made it. A reused result keeps its token, so a job stores those that it inherits.
 
 use proto::ids::{FileId, JobId};
-use proto::messages::part::ReusedRun;
+use proto::messages::part::ReusedRange;
 
 use super::comparison::{Comparison, Pair, Rows};
 use super::fingerprint::{Fingerprint, fingerprint_of};
@@ -26,7 +26,7 @@ pub struct EarlierCalls {
 /// The results that a new job takes over, which are stored in its segments.
 #[derive(Clone, Debug)]
 pub struct ReusedCalls {
-    pub(super) runs: Vec<ReusedRun>,
+    pub(super) ranges: Vec<ReusedRange>,
     pub(super) round: u64,
     pub(super) oldest_us: u64,
     /// The content of [`EarlierCalls::tokens`]; empty if nothing is reused.
@@ -145,7 +145,7 @@ impl Client {
             tokens_of_sources.push(tokens);
         }
         let mut plan = comparison.finish(sources);
-        let runs = self.copy_results(job, &mut plan)?;
+        let ranges = self.copy_results(job, &mut plan)?;
         let tokens = plan.decisions.iter().flat_map(|decision| match *decision {
             Decision::Reused { source, task } => {
                 tokens_of_sources[usize::from(source)].get(task as usize).to_le_bytes()
@@ -155,7 +155,7 @@ impl Client {
         let counts = plan.run_counts();
         let count = |reason| counts.get(&reason).copied().unwrap_or(0);
         Ok(ReusedCalls {
-            tokens: if runs.is_empty() { Vec::new() } else { tokens.collect() },
+            tokens: if ranges.is_empty() { Vec::new() } else { tokens.collect() },
             reused_count: plan.reused().count() as u64,
             failed_count: count(RunReason::Failed),
             unfinished_count: count(RunReason::Unfinished),
@@ -163,7 +163,7 @@ impl Client {
                 + count(RunReason::OtherVersion)
                 + count(RunReason::Scattered),
             oldest_us: plan.oldest_us(),
-            runs,
+            ranges,
             round,
         })
     }

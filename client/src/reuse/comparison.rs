@@ -5,7 +5,7 @@
 
 use node::logic::range_set::RangeSet;
 use node::logic::ranges::push;
-use proto::messages::part::ReusedRun;
+use proto::messages::part::ReusedRange;
 
 use super::fingerprint::Fingerprint;
 use super::plan::{Decision, TaskPlan};
@@ -127,10 +127,10 @@ impl Comparison {
 
     pub(super) fn finish(self, sources: Vec<Lineage>) -> TaskPlan {
         let mut plan = TaskPlan { sources, ..self.plan };
-        let mut runs = Vec::new();
-        plan.reused().map(u64::from).for_each(|task| push(&mut runs, task..task + 1));
-        // This leaves room, because the borders of segments and the notices split some runs later.
-        plan.keep_longest(&mut runs, Clone::clone, ReusedRun::PER_JOB * 7 / 8);
+        let mut ranges = Vec::new();
+        plan.reused().map(u64::from).for_each(|task| push(&mut ranges, task..task + 1));
+        // This leaves room, because the borders of segments and the notices split some ranges later.
+        plan.keep_longest(&mut ranges, Clone::clone, ReusedRange::PER_JOB * 7 / 8);
         plan
     }
 }

@@ -4,7 +4,7 @@
 use proto::description::NamedFile;
 use proto::ids::JobId;
 use proto::limits::SEGMENT_BYTES;
-use proto::messages::part::ReusedRun;
+use proto::messages::part::ReusedRange;
 use proto::segment::{
     AccountingEntry, ENTRY_BYTES, NewSection, Output, OutputContent, REUSED_ATTEMPT, TREE_OUTPUT,
     TaskOutputs, encode,
@@ -32,22 +32,22 @@ const ROOM_BYTES: usize = SEGMENT_BYTES - 4_096;
 struct OpenSegment {
     entries: Vec<AccountingEntry>,
     outputs: Vec<TaskOutputs>,
-    runs: Vec<ReusedRun>,
+    ranges: Vec<ReusedRange>,
     bytes: usize,
 }
 
 impl Client {
-    /// Stores the segments, and returns their runs. A task whose result cannot be had gets another decision.
+    /// Stores the segments, and returns their ranges. A task whose result cannot be had gets another decision.
     pub(super) fn copy_results(
         &self,
         job: JobId,
         plan: &mut TaskPlan,
-    ) -> Result<Vec<ReusedRun>, ClientError> {
+    ) -> Result<Vec<ReusedRange>, ClientError> {
         let reused = Vec::from_iter(plan.reused());
         let mut next = 0;
         let mut batch_size = FIRST_TASKS;
         let mut open = OpenSegment::default();
-        let mut runs = Vec::new();
+        let mut ranges = Vec::new();
         while next < reused.len() {
             let tasks = &reused[next..reused.len().min(next + batch_size)];
             next += tasks.len();
@@ -70,14 +70,14 @@ impl Client {
                     continue;
                 }
                 if open.bytes + size_in_segment(&result.outputs) > ROOM_BYTES {
-                    runs.extend(self.store_segment(job, std::mem::take(&mut open))?);
+                    ranges.extend(self.store_segment(job, std::mem::take(&mut open))?);
                 }
                 open.add(result, !notices.is_empty());
             }
         }
-        runs.extend(self.store_segment(job, open)?);
-        plan.keep_longest(&mut runs, ReusedRun::tasks, ReusedRun::PER_JOB);
-        Ok(runs)
+        ranges.extend(self.store_segment(job, open)?);
+        plan.keep_longest(&mut ranges, ReusedRange::tasks, ReusedRange::PER_JOB);
+        Ok(ranges)
     }
 
     /// Reads the results of tasks, in order, and protects their files from garbage collection. Leaves out
@@ -109,14 +109,18 @@ impl Client {
         Ok(whole)
     }
 
-    fn store_segment(&self, job: JobId, open: OpenSegment) -> Result<Vec<ReusedRun>, ClientError> {
-        let OpenSegment { entries, outputs, runs, .. } = open;
+    fn store_segment(
+        &self,
+        job: JobId,
+        open: OpenSegment,
+    ) -> Result<Vec<ReusedRange>, ClientError> {
+        let OpenSegment { entries, outputs, ranges, .. } = open;
         if entries.is_empty() {
-            return Ok(runs);
+            return Ok(ranges);
         }
         let segment = encode(&[NewSection { job, entries: &entries, outputs: &outputs }]);
         let segment_uuid = self.put_bytes(segment)?.to_wire();
-        Ok(runs.into_iter().map(|run| ReusedRun { segment_uuid, ..run }).collect())
+        Ok(ranges.into_iter().map(|range| ReusedRange { segment_uuid, ..range }).collect())
     }
 }
 
@@ -129,16 +133,16 @@ impl OpenSegment {
         self.outputs.push(TaskOutputs { task_index, attempt: REUSED_ATTEMPT, outputs });
         let is_noticed = is_noticed.into();
         match self
-            .runs
+            .ranges
             .last_mut()
             .filter(|last| last.tasks().end == task_index && last.is_noticed == is_noticed)
         {
             Some(last) => last.task_count += 1,
-            None => self.runs.push(ReusedRun {
+            None => self.ranges.push(ReusedRange {
                 first_task: task_index,
                 task_count: 1,
                 is_noticed,
-                ..ReusedRun::default()
+                ..ReusedRange::default()
             }),
         }
     }

@@ -17,7 +17,7 @@ use crate::logic::whole::Lineage;
 pub(super) const SEARCHED_JOBS: u32 = 1_000;
 
 /// The number of later runs that are looked at. Each takes a request or two.
-const COMPARED_RUNS: usize = 64;
+const COMPARED_RANGES: usize = 64;
 
 /// The version of a UUID that is a digest.
 const DERIVED_VERSION: usize = 8;
@@ -72,7 +72,7 @@ impl Client {
         let namesakes = self.jobs_named(name, "", SEARCHED_JOBS)?;
         let mut later = self.own_fresh_runs(namesakes, new, |job| job.submitted > submitted)?;
         later.retain(|job| !must_be_equal || job.task_count == equal.task_count());
-        later.truncate(COMPARED_RUNS);
+        later.truncate(COMPARED_RANGES);
         let wanted = must_be_equal.then(|| self.plain_content(equal)).transpose()?;
         for run in self.wholes(&later)? {
             if !self.replaces_results(&run)? {

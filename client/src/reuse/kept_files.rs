@@ -29,7 +29,7 @@ impl Client {
         }
         wanted.retain(|text| !asked.contains(text));
         let mut unmet = Vec::from_iter(wanted.into_iter().map(Pattern::new));
-        let done = self.tasks_in(earlier, &|run| run.state == TaskState::Done)?;
+        let done = self.tasks_in(earlier, &|range| range.state == TaskState::Done)?;
         if done.is_empty() {
             // Without any pattern, it keeps all or its program chooses.
             let will_keep = asked.is_empty() || unmet.is_empty();

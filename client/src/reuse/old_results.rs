@@ -35,7 +35,7 @@ impl Client {
             return Ok(by_part);
         }
         let tasks_in =
-            |state| self.tasks_in(old, &|run| run.state == state).map(FromIterator::from_iter);
+            |state| self.tasks_in(old, &|range| range.state == state).map(FromIterator::from_iter);
         let outcomes =
             Outcomes { done: tasks_in(TaskState::Done)?, failed: tasks_in(TaskState::Failed)? };
         comparison.keep_done(&mut pairs, &outcomes);
@@ -59,7 +59,7 @@ impl Client {
             return Ok(TaskPlan::default());
         }
         let mut decisions = vec![Decision::Run(RunReason::New); job.task_count() as usize];
-        let done = self.tasks_in(&job, &|run| run.state == TaskState::Done)?;
+        let done = self.tasks_in(&job, &|range| range.state == TaskState::Done)?;
         for task in done.into_iter().flatten() {
             decisions[task as usize] = Decision::Reused { source: 0, task: task as u32 };
         }
@@ -81,9 +81,9 @@ impl Client {
             }
         }
         for (source, mut unread) in wanted {
-            let mut runs = Vec::new();
-            unread.keys().for_each(|old| push(&mut runs, *old..old + 1));
-            let mut sections = self.sections_in(&plan.sources[usize::from(source)], &runs);
+            let mut ranges = Vec::new();
+            unread.keys().for_each(|old| push(&mut ranges, *old..old + 1));
+            let mut sections = self.sections_in(&plan.sources[usize::from(source)], &ranges);
             while let Some(section) = sections.next_section()? {
                 for (accounting, outputs) in section.entries_with_outputs()? {
                     if let Some(task) = unread.remove(&{ accounting.task_index }) {

@@ -89,19 +89,19 @@ impl TaskPlan {
         self.oldest_source().map_or(0, Lineage::oldest_result_us)
     }
 
-    /// Keeps the `most` longest runs of reused tasks, because the masters hold each in memory. The tasks of
+    /// Keeps the `most` longest ranges of reused tasks, because the masters hold each in memory. The tasks of
     /// the others run again.
     pub(super) fn keep_longest<T>(
         &mut self,
-        runs: &mut Vec<T>,
+        ranges: &mut Vec<T>,
         tasks_of: fn(&T) -> Range<u64>,
         most: usize,
     ) {
-        runs.sort_by_key(|run| Reverse(tasks_of(run).count()));
-        for task in runs.drain(most.min(runs.len())..).flat_map(|run| tasks_of(&run)) {
+        ranges.sort_by_key(|range| Reverse(tasks_of(range).count()));
+        for task in ranges.drain(most.min(ranges.len())..).flat_map(|range| tasks_of(&range)) {
             self.decisions[task as usize] = Decision::Run(RunReason::Scattered);
         }
-        runs.sort_by_key(|run| tasks_of(run).start);
+        ranges.sort_by_key(|range| tasks_of(range).start);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use proto::description::{FullDescription, InputSource};
 use proto::ids::LogIndex;
-use proto::messages::part::{ReuseSubmit, ReusedRun};
+use proto::messages::part::{ReuseSubmit, ReusedRange};
 use proto::status::ErrorCode;
 use proto::wire::bytes_of;
 
@@ -68,8 +68,12 @@ impl Client {
                 Action::RunAll => self.submit(submission).map(drop),
                 Action::RunRest(tasks) => {
                     let round = self.sweep_round()?;
-                    let runs = self.copy_results(plan.job, tasks)?;
-                    self.submit_with_runs(submission.with_files_of(round), &runs, tasks.oldest_us())
+                    let ranges = self.copy_results(plan.job, tasks)?;
+                    self.submit_with_ranges(
+                        submission.with_files_of(round),
+                        &ranges,
+                        tasks.oldest_us(),
+                    )
                 }
             };
             match sent {
@@ -92,22 +96,22 @@ impl Client {
         submission: Submission,
         reused: &ReusedCalls,
     ) -> Result<(), ClientError> {
-        self.submit_with_runs(
+        self.submit_with_ranges(
             submission.with_files_of(reused.round),
-            &reused.runs,
+            &reused.ranges,
             reused.oldest_us,
         )
     }
 
-    pub(super) fn submit_with_runs(
+    pub(super) fn submit_with_ranges(
         &self,
         submission: Submission,
-        runs: &[ReusedRun],
+        ranges: &[ReusedRange],
         oldest_us: u64,
     ) -> Result<(), ClientError> {
         let stored_round = self.renewed(submission.stored_round);
         let submit = Request::Submit(Submission { stored_round, ..submission });
-        let parts = [&submit.encode(LogIndex(0), LogIndex(0))?[..], bytes_of(runs)];
+        let parts = [&submit.encode(LogIndex(0), LogIndex(0))?[..], bytes_of(ranges)];
         let accepted = self.ask(&ReuseSubmit { oldest_us, ..ReuseSubmit::default() }, &parts);
         if accepted.as_ref().is_err_and(ClientError::is_lapsed) {
             // The answer has the current round of garbage collection, which the caller's next try needs.

@@ -6,7 +6,7 @@ use node::logic::range_set::RangeSet;
 use proto::description::{After, FullDescription, Input};
 use proto::flow::{KEEPING_INPUT, TaskAddress};
 use proto::ids::{FileId, JobId};
-use proto::messages::part::ReusedRun;
+use proto::messages::part::ReusedRange;
 use proto::name::Pointer;
 use proto::status::TaskState;
 
@@ -43,7 +43,7 @@ pub struct PreparedStep {
     /// The tasks whose earlier results cannot be had. If there are any, the flow needs another plan.
     pub lost: Vec<usize>,
     submission: Submission,
-    runs: Vec<ReusedRun>,
+    ranges: Vec<ReusedRange>,
     oldest_us: u64,
 }
 
@@ -65,7 +65,7 @@ impl Client {
     /// Returns the done tasks whose results are whole, and come from the job's own command.
     pub fn usable_tasks(&self, job: &Lineage) -> Result<RangeSet, ClientError> {
         let mut usable =
-            RangeSet::from_iter(self.tasks_in(job, &|run| run.state == TaskState::Done)?);
+            RangeSet::from_iter(self.tasks_in(job, &|range| range.state == TaskState::Done)?);
         let check = self.check_results(job)?;
         let versions = self.versions(job)?;
         for portion in job.portions(0..u64::MAX) {
@@ -99,7 +99,7 @@ impl Client {
             sources: sources.iter().map(|job| self.whole(*job)).collect::<Result<_, _>>()?,
             ..TaskPlan::default()
         };
-        let runs = self.copy_results(step.job, &mut plan)?;
+        let ranges = self.copy_results(step.job, &mut plan)?;
         let is_lost = |task: &usize| plan.decisions[*task] != decide(&step.reused[*task]);
         let lost = (0..step.reused.len()).filter(is_lost).collect();
 
@@ -121,12 +121,12 @@ impl Client {
             (description, &options),
             template.program.clone(),
         )?;
-        Ok(PreparedStep { lost, submission, runs, oldest_us: plan.oldest_us() })
+        Ok(PreparedStep { lost, submission, ranges, oldest_us: plan.oldest_us() })
     }
 
     /// `round` is that of garbage collection before the first file was stored.
     pub fn submit_step(&self, step: PreparedStep, round: u64) -> Result<(), ClientError> {
-        self.submit_with_runs(step.submission.with_files_of(round), &step.runs, step.oldest_us)
+        self.submit_with_ranges(step.submission.with_files_of(round), &step.ranges, step.oldest_us)
     }
 
     /// Returns a description with the part that is stored as a file.

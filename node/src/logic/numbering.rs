@@ -13,9 +13,9 @@ pub struct Numbering {
 impl Numbering {
     /// Gives the positions from 0 on these ascending numbers.
     pub fn of(numbers: impl IntoIterator<Item = Range<u64>>) -> Numbering {
-        let numbers: Vec<_> = numbers.into_iter().filter(|run| !run.is_empty()).collect();
-        let positions = numbers.iter().scan(0u64, |next, run| {
-            let start = std::mem::replace(next, next.saturating_add(run.end - run.start));
+        let numbers: Vec<_> = numbers.into_iter().filter(|range| !range.is_empty()).collect();
+        let positions = numbers.iter().scan(0u64, |next, range| {
+            let start = std::mem::replace(next, next.saturating_add(range.end - range.start));
             Some(start..*next)
         });
         Numbering { positions: positions.collect(), numbers }
@@ -55,7 +55,7 @@ fn translate(
     to: &[Range<u64>],
     wanted: Range<u64>,
 ) -> impl Iterator<Item = Range<u64>> {
-    let first = from.partition_point(|run| run.end <= wanted.start);
+    let first = from.partition_point(|range| range.end <= wanted.start);
     from[first..].iter().zip(&to[first..]).map_while(move |(from, to)| {
         let start = from.start.max(wanted.start);
         let end = from.end.min(wanted.end);

@@ -11,7 +11,7 @@ use super::ranges::gaps;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeSet {
     /// A map from the start of each range to its exclusive end.
-    runs: BTreeMap<u64, u64>,
+    ranges: BTreeMap<u64, u64>,
     /// The number of indices.
     count: u64,
 }
@@ -25,7 +25,7 @@ impl RangeSet {
 
     #[must_use]
     pub fn range_count(&self) -> usize {
-        self.runs.len()
+        self.ranges.len()
     }
 
     /// Returns true if the set is empty.
@@ -36,18 +36,18 @@ impl RangeSet {
 
     /// Returns the ranges in order.
     pub fn iter(&self) -> impl Iterator<Item = Range<u64>> + '_ {
-        self.runs.iter().map(|(&first, &end)| first..end)
+        self.ranges.iter().map(|(&first, &end)| first..end)
     }
 
     #[must_use]
     pub fn first(&self) -> Option<Range<u64>> {
-        self.runs.first_key_value().map(|(&first, &end)| first..end)
+        self.ranges.first_key_value().map(|(&first, &end)| first..end)
     }
 
     /// Returns the range that contains `index`.
     #[must_use]
     pub fn containing(&self, index: u64) -> Option<Range<u64>> {
-        let (&first, &end) = self.runs.range(..=index).next_back()?;
+        let (&first, &end) = self.ranges.range(..=index).next_back()?;
         (index < end).then_some(first..end)
     }
 
@@ -64,8 +64,8 @@ impl RangeSet {
         if range.is_empty() {
             return pieces;
         }
-        let before = self.runs.range(..range.start).next_back().map(|(&first, _)| first);
-        for (&first, &end) in self.runs.range(before.unwrap_or(range.start)..range.end) {
+        let before = self.ranges.range(..range.start).next_back().map(|(&first, _)| first);
+        for (&first, &end) in self.ranges.range(before.unwrap_or(range.start)..range.end) {
             let piece = first.max(range.start)..end.min(range.end);
             if piece.start < piece.end {
                 pieces.push(piece);
@@ -76,14 +76,14 @@ impl RangeSet {
 
     /// Returns the first part of `range` that is in the set.
     #[must_use]
-    pub fn first_within(&self, range: &Range<u64>) -> Option<Range<u64>> {
-        if range.is_empty() {
+    pub fn first_within(&self, asked: &Range<u64>) -> Option<Range<u64>> {
+        if asked.is_empty() {
             return None;
         }
-        let around = self.containing(range.start).map(|run| range.start..run.end);
-        let behind = || self.runs.range(range.clone()).next().map(|(&first, &end)| first..end);
+        let around = self.containing(asked.start).map(|range| asked.start..range.end);
+        let behind = || self.ranges.range(asked.clone()).next().map(|(&first, &end)| first..end);
         let first = around.or_else(behind)?;
-        Some(first.start..first.end.min(range.end))
+        Some(first.start..first.end.min(asked.end))
     }
 
     /// Returns the parts of `range` that are not in the set.
@@ -98,7 +98,7 @@ impl RangeSet {
             return;
         }
         // A worker adds millions of tasks a second, mostly in order.
-        if let Some(mut last) = self.runs.last_entry().filter(|last| *last.get() == range.start) {
+        if let Some(mut last) = self.ranges.last_entry().filter(|last| *last.get() == range.start) {
             self.count += range.end - range.start;
             last.insert(range.end);
             return;
@@ -107,15 +107,15 @@ impl RangeSet {
         self.count += range.end - range.start;
         let mut first = range.start;
         let mut end = range.end;
-        if let Some((&before, &before_end)) = self.runs.range(..first).next_back()
+        if let Some((&before, &before_end)) = self.ranges.range(..first).next_back()
             && before_end == first
         {
             first = before;
         }
-        if let Some(after_end) = self.runs.remove(&end) {
+        if let Some(after_end) = self.ranges.remove(&end) {
             end = after_end;
         }
-        self.runs.insert(first, end);
+        self.ranges.insert(first, end);
     }
 
     /// Adds all of `range`, and returns the parts that are new.
@@ -128,16 +128,16 @@ impl RangeSet {
     /// Removes all of `range`.
     pub fn remove(&mut self, range: Range<u64>) {
         for piece in self.within(&range) {
-            let before = self.runs.range(..=piece.start).next_back();
+            let before = self.ranges.range(..=piece.start).next_back();
             let Some((&first, &end)) = before else {
                 continue;
             };
-            self.runs.remove(&first);
+            self.ranges.remove(&first);
             if first < piece.start {
-                self.runs.insert(first, piece.start);
+                self.ranges.insert(first, piece.start);
             }
             if piece.end < end {
-                self.runs.insert(piece.end, end);
+                self.ranges.insert(piece.end, end);
             }
             self.count -= piece.end - piece.start;
         }
@@ -145,7 +145,7 @@ impl RangeSet {
 
     /// Removes and returns at most `limit` indices from the start of the first range.
     pub fn take_first(&mut self, limit: u64) -> Option<Range<u64>> {
-        let (&first, &end) = self.runs.first_key_value()?;
+        let (&first, &end) = self.ranges.first_key_value()?;
         let taken = first..end.min(first.saturating_add(limit));
         self.remove(taken.clone());
         (taken.start < taken.end).then_some(taken)
@@ -166,9 +166,9 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn adding_a_run_returns_its_new_parts() {
+    fn adding_a_range_returns_its_new_parts() {
         let mut seen = RangeSet::default();
-        for (run, new) in [
+        for (range, new) in [
             ((10, 20), vec![(10, 20)]),
             ((10, 20), vec![]),
             ((30, 40), vec![(30, 40)]),
@@ -178,10 +178,10 @@ mod tests {
             ((0, 5), vec![(0, 5)]),
             ((3, 3), vec![]),
         ] {
-            let found = seen.insert_new(run.0..run.1);
-            assert!(found.iter().map(|it| (it.start, it.end)).eq(new), "{run:?}: {found:?}");
+            let found = seen.insert_new(range.0..range.1);
+            assert!(found.iter().map(|it| (it.start, it.end)).eq(new), "{range:?}: {found:?}");
         }
-        assert_eq!(seen.runs, BTreeMap::from([(0, 46)]));
+        assert_eq!(seen.ranges, BTreeMap::from([(0, 46)]));
     }
 
     proptest! {
@@ -214,11 +214,11 @@ mod tests {
 
         #[test]
         fn take_first_returns_each_index_once(
-            runs in prop::collection::vec((0u64..200, 1u64..20), 1..10),
+            pieces in prop::collection::vec((0u64..200, 1u64..20), 1..10),
             limit in 1u64..7,
         ) {
             let mut ranges = RangeSet::default();
-            for (first, count) in runs {
+            for (first, count) in pieces {
                 ranges.insert(first..first + count);
             }
             let expected: Vec<u64> = ranges.iter().flatten().collect();

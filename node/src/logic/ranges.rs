@@ -1,13 +1,13 @@
-//! Subtracts ranges from a range, for example to find the unfinished tasks of a run.
+//! Subtracts ranges from a range, for example to find the unfinished tasks of a range.
 
 use std::ops::Range;
 
-use proto::messages::task::TaskRun;
+use proto::messages::task::AttemptRange;
 
-/// Returns the task indices of a run in a message.
+/// Returns the task indices of a range in a message.
 #[must_use]
-pub fn range_of(run: &TaskRun) -> Range<u64> {
-    run.first_task..run.first_task.saturating_add(run.task_count)
+pub fn range_of(range: &AttemptRange) -> Range<u64> {
+    range.first_task..range.first_task.saturating_add(range.task_count)
 }
 
 /// Returns the pieces of `whole` that no hole covers, in order.
@@ -45,28 +45,29 @@ pub fn without(whole: Range<u64>, holes: &[Range<u64>]) -> Vec<Range<u64>> {
     gaps(whole, holes)
 }
 
-/// Appends a run to ascending runs, and joins it with the last one if they touch or overlap.
-pub fn push(runs: &mut Vec<Range<u64>>, run: Range<u64>) {
-    match runs.last_mut().filter(|last| last.end >= run.start) {
-        Some(last) => last.end = last.end.max(run.end),
-        None => runs.push(run),
+/// Appends a range to ascending ranges, and joins it with the last one if they touch or overlap.
+pub fn push(ranges: &mut Vec<Range<u64>>, range: Range<u64>) {
+    match ranges.last_mut().filter(|last| last.end >= range.start) {
+        Some(last) => last.end = last.end.max(range.end),
+        None => ranges.push(range),
     }
 }
 
-/// Returns the members of any runs as ascending runs that do not touch.
-pub fn joined(runs: impl IntoIterator<Item = Range<u64>>) -> Vec<Range<u64>> {
-    let mut sorted: Vec<_> = runs.into_iter().filter(|run| !run.is_empty()).collect();
-    sorted.sort_by_key(|run| run.start);
+/// Returns the members of any ranges as ascending ranges that do not touch.
+pub fn joined(ranges: impl IntoIterator<Item = Range<u64>>) -> Vec<Range<u64>> {
+    let mut sorted: Vec<_> = ranges.into_iter().filter(|range| !range.is_empty()).collect();
+    sorted.sort_by_key(|range| range.start);
     let mut joined = Vec::new();
-    sorted.into_iter().for_each(|run| push(&mut joined, run));
+    sorted.into_iter().for_each(|range| push(&mut joined, range));
     joined
 }
 
-/// Returns the pieces of ascending runs that lie in `bounds`.
-pub fn within(runs: &[Range<u64>], bounds: Range<u64>) -> impl Iterator<Item = Range<u64>> {
-    let rest = &runs[runs.partition_point(|run| run.end <= bounds.start)..];
-    let clipped = rest.iter().map(move |run| run.start.max(bounds.start)..run.end.min(bounds.end));
-    clipped.take_while(|run| !run.is_empty())
+/// Returns the pieces of ascending ranges that lie in `bounds`.
+pub fn within(ranges: &[Range<u64>], bounds: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let rest = &ranges[ranges.partition_point(|range| range.end <= bounds.start)..];
+    let clipped =
+        rest.iter().map(move |range| range.start.max(bounds.start)..range.end.min(bounds.end));
+    clipped.take_while(|range| !range.is_empty())
 }
 
 #[cfg(test)]

@@ -239,12 +239,14 @@ impl JobDescription {
         }
         if let Some(retry) = &self.retry {
             let mut end = 0;
-            for run in &retry.tasks {
+            for range in &retry.tasks {
                 demand!(
-                    run.start >= end && run.start < run.end && run.end <= limits::TASKS_PER_JOB,
+                    range.start >= end
+                        && range.start < range.end
+                        && range.end <= limits::TASKS_PER_JOB,
                     "the tasks to try again are not in ascending order, or no tasks of a job"
                 );
-                end = run.end;
+                end = range.end;
             }
         }
         demand!(

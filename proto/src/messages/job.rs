@@ -272,7 +272,7 @@ message! {
         job_uuid: WireUuid,
         /// The first task to report.
         first_task: u64,
-        /// Maximum number of runs. The master may apply a lower limit.
+        /// Maximum number of ranges. The master may apply a lower limit.
         limit: u32,
         /// The reply must come from a state at least as new as this log index.
         seen_index: u64,
@@ -310,7 +310,7 @@ message! {
         outcome_count: u64,
     }
     parts {
-        /// The runs.
+        /// The ranges.
         outcomes: [TaskOutcome; "task_outcome"] by outcome_count,
     }
 }

@@ -3,7 +3,7 @@
 // Programs that are built on the crate `client` know these here.
 pub use super::ring::*;
 use crate::macros::{item, message};
-use crate::messages::task::TaskRun;
+use crate::messages::task::AttemptRange;
 use crate::wire::WireUuid;
 
 message! {
@@ -133,7 +133,7 @@ message! {
     parts {
         /// The number of running tasks per job, largest first, for at most 4,096 jobs. `first_task`
         /// counts those with the second size of memory, and `attempt` is 0.
-        running: [TaskRun; "task_run"] by running_count,
+        running: [AttemptRange; "attempt_range"] by running_count,
         /// The cancelled tasks that may still run.
         stopping: [StoppingTasks; "stopping_tasks"] by stopping_count,
     }
@@ -236,22 +236,22 @@ message! {
 }
 
 message! {
-    /// Reports runs whose outcome a balancer cannot determine, because their worker is unresponsive
-    /// or a dispatch was lost. The leader counts a run as lost if its `state` is *lost*. Answered
-    /// by `runs_unfinished`.
-    RunsLost {
+    /// Reports ranges whose outcome a balancer cannot determine, because their worker is unresponsive
+    /// or a dispatch was lost. The leader counts a range as lost if its `state` is *lost*. Answered
+    /// by `ranges_unfinished`.
+    RangesLost {
         /// The group.
         group: u64,
         /// The balancer's epoch.
         epoch: u64,
-        /// The worker that held the runs.
+        /// The worker that held the ranges.
         worker_uuid: WireUuid,
-        /// Number of `runs`.
-        run_count: u64,
+        /// Number of `ranges`.
+        range_count: u64,
     }
     parts {
-        /// The runs; `state` is *lost* or *returned* from the list of task states.
-        runs: [TaskRun; "task_run"] by run_count,
+        /// The ranges; `state` is *lost* or *returned* from the list of task states.
+        ranges: [AttemptRange; "attempt_range"] by range_count,
     }
 }
 
@@ -284,16 +284,16 @@ message! {
 }
 
 message! {
-    /// Answers `runs_lost` with the runs that have no outcome yet and must be dispatched again.
-    RunsUnfinished {
+    /// Answers `ranges_lost` with the ranges that have no outcome yet and must be dispatched again.
+    RangesUnfinished {
         /// Log index of the entry.
         index: u64,
-        /// Number of `runs`.
-        run_count: u64,
+        /// Number of `ranges`.
+        range_count: u64,
     }
     parts {
-        /// The unfinished runs; `state` is from the list of verdicts.
-        runs: [TaskRun; "task_run"] by run_count,
+        /// The unfinished ranges; `state` is from the list of verdicts.
+        ranges: [AttemptRange; "attempt_range"] by range_count,
     }
 }
 

@@ -229,7 +229,7 @@ message! {
 
 item! {
     /// Consecutive tasks that are done from the start.
-    "reused_run" ReusedRun {
+    "reused_run" ReusedRange {
         /// First task.
         first_task: u64,
         /// Number of tasks.
@@ -241,8 +241,8 @@ item! {
     }
 }
 
-impl ReusedRun {
-    /// The maximum number of runs of one job.
+impl ReusedRange {
+    /// The maximum number of ranges of one job.
     pub const PER_JOB: usize = 1 << 16;
 
     /// Returns the tasks.
@@ -262,14 +262,14 @@ message! {
         oldest_us: u64,
         /// Bytes of `submit`.
         submit_length: u64,
-        /// Number of `runs`.
+        /// Number of `ranges`.
         run_count: u64,
     }
     parts {
         /// One `job_submit`. Its `stored_round` also counts for the segments and their files.
         submit: [u8; "records"] by submit_length,
-        /// At most 65,536 runs, in ascending order and without overlap.
-        runs: [ReusedRun; "reused_run"] by run_count,
+        /// At most 65,536 ranges, in ascending order and without overlap.
+        runs: [ReusedRange; "reused_run"] by run_count,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Messages between masters. Consensus messages are carried as opaque bytes.
 
 use crate::macros::message;
-use crate::messages::task::TaskRun;
+use crate::messages::task::AttemptRange;
 use crate::wire::WireUuid;
 
 message! {
@@ -66,6 +66,6 @@ message! {
     }
     parts {
         /// As in `lease_renew`.
-        running: [TaskRun; "task_run"] by job_count,
+        running: [AttemptRange; "attempt_range"] by job_count,
     }
 }

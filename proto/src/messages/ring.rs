@@ -66,8 +66,8 @@ message! {
         older: [OlderRing; "older_ring"] by older_count,
         /// The members of the earlier versions, in the order of `older`.
         older_members: [RingMember; "ring_member"] by older_member_count,
-        /// The active ring version of each register shard. The runs cover all shards in order.
-        registers: [RegisterRun; "register_run"] by register_run_count,
+        /// The active ring version of each register shard. The ranges cover all shards in order.
+        registers: [RegisterRange; "register_run"] by register_run_count,
     }
 }
 
@@ -85,7 +85,7 @@ item! {
 
 item! {
     /// Consecutive register shards with the same active ring version.
-    "register_run" RegisterRun {
+    "register_run" RegisterRange {
         /// Number of shards.
         part_count: u32,
         /// The active ring version of these shards.

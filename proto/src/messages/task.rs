@@ -6,7 +6,7 @@ use crate::wire::WireUuid;
 
 item! {
     /// Consecutive tasks of one job handled together.
-    "task_run" TaskRun {
+    "attempt_range" AttemptRange {
         /// The job.
         job_uuid: WireUuid,
         /// First task.
@@ -22,7 +22,7 @@ item! {
 }
 
 message! {
-    /// Dispatches a run of consecutive tasks of one job to a worker.
+    /// Dispatches a range of consecutive tasks of one job to a worker.
     WorkerRequest {
         given {
             /// The job.
@@ -32,9 +32,9 @@ message! {
             /// Number of `input_files`.
             num_input_files: u64,
         }
-        /// Index of the first task of the run.
+        /// Index of the first task of the range.
         first_task: u64,
-        /// Number of tasks of the run.
+        /// Number of tasks of the range.
         task_count: u64,
         /// Number of tasks of the whole job.
         job_task_count: u64,
@@ -80,7 +80,7 @@ message! {
 }
 
 message! {
-    /// Reports the outcome of a run of tasks. Reports are sent in numbered *status frames*. The
+    /// Reports the outcome of a range of tasks. Reports are sent in numbered *status frames*. The
     /// worker sends one frame at a time, and resends the same records to the current leader until
     /// it receives `worker_status_reply`.
     WorkerStatus {
@@ -90,13 +90,13 @@ message! {
             /// The outcome of the tasks; see the list of task states.
             state: u8,
         }
-        /// Index of the first task of the run.
+        /// Index of the first task of the range.
         first_task: u64,
-        /// Number of tasks of the run.
+        /// Number of tasks of the range.
         task_count: u64,
         /// The attempt that ran.
         attempt: u64,
-        /// The exit code of each task of the run, or the negated signal number if a signal ended
+        /// The exit code of each task of the range, or the negated signal number if a signal ended
         /// it.
         exit_code: i32,
         /// The reason, if the state alone does not explain the outcome; see the list of causes.
@@ -143,14 +143,14 @@ message! {
         frame_count: u32,
         /// The segment, a file in storage.
         segment_uuid: WireUuid,
-        /// Number of `runs`.
-        run_count: u64,
+        /// Number of `ranges`.
+        range_count: u64,
         /// The lowest garbage collection round with which the segment is stamped; see `job_submit`.
         stored_round: u64,
     }
     parts {
         /// The tasks whose entries the segment holds; `state` is 0.
-        runs: [TaskRun; "task_run"] by run_count,
+        ranges: [AttemptRange; "attempt_range"] by range_count,
     }
 }
 
@@ -174,7 +174,7 @@ impl SegmentCopy {
 }
 
 message! {
-    /// Confirms that the status frame is committed. Runs that are not listed are final: they were
+    /// Confirms that the status frame is committed. Ranges that are not listed are final: they were
     /// recorded, or had already finished in another way.
     WorkerStatusReply {
         /// The worker's incarnation.
@@ -183,8 +183,8 @@ message! {
         frame: u64,
         /// Log index of the frame's entry.
         index: u64,
-        /// Number of `runs`.
-        run_count: u64,
+        /// Number of `ranges`.
+        range_count: u64,
         later {
             /// Milliseconds for which the worker should send no further frame, because the master
             /// gets many.
@@ -192,8 +192,8 @@ message! {
         }
     }
     parts {
-        /// Runs that are not recorded as reported; `state` is from the list of verdicts.
-        runs: [TaskRun; "task_run"] by run_count,
+        /// Ranges that are not recorded as reported; `state` is from the list of verdicts.
+        ranges: [AttemptRange; "attempt_range"] by range_count,
     }
 }
 
@@ -222,11 +222,11 @@ message! {
         /// it is shutting down or drained. 3: it belongs to another group and accepts no more tasks
         /// from this group's balancers.
         refusing: u8,
-        /// Number of `runs`.
-        run_count: u64,
+        /// Number of `ranges`.
+        range_count: u64,
         /// The group to which `assignment` assigned the worker.
         group: u64,
-        /// Number of runs at the end of `runs` that were dispatched under another assignment.
+        /// Number of ranges at the end of `ranges` that were dispatched under another assignment.
         foreign_count: u64,
         /// Mean round-trip time of a heartbeat on this link in microseconds; 0 if it was not
         /// measured.
@@ -251,9 +251,9 @@ message! {
         }
     }
     parts {
-        /// The runs that the worker holds: queued, running, or ended but not settled. `state` is
+        /// The ranges that the worker holds: queued, running, or ended but not settled. `state` is
         /// from the list of task states.
-        runs: [TaskRun; "task_run"] by run_count,
+        ranges: [AttemptRange; "attempt_range"] by range_count,
     }
 }
 
@@ -295,8 +295,8 @@ message! {
         epoch: u64,
         /// Number of the last dispatch sent on this connection.
         last_deal: u64,
-        /// Number of `runs`.
-        run_count: u64,
+        /// Number of `ranges`.
+        range_count: u64,
         /// The assignment to which this reply refers. Its epoch and orders have no meaning under
         /// another assignment.
         assignment: u64,
@@ -306,8 +306,8 @@ message! {
         }
     }
     parts {
-        /// Orders for runs that the worker holds; `state` is from the list of orders.
-        runs: [TaskRun; "task_run"] by run_count,
+        /// Orders for ranges that the worker holds; `state` is from the list of orders.
+        ranges: [AttemptRange; "attempt_range"] by range_count,
     }
 }
 
@@ -319,18 +319,18 @@ message! {
         worker_incarnation: u64,
         /// Total microseconds for which these tasks occupied slots.
         busy_us: u64,
-        /// Number of `runs`.
-        run_count: u64,
+        /// Number of `ranges`.
+        range_count: u64,
         later {
-            /// 1 if the worker cannot start the job's program. Returned runs without this flag mean
+            /// 1 if the worker cannot start the job's program. Returned ranges without this flag mean
             /// that it does not see the folder of `--in-place`.
             cannot_start: u8,
         }
     }
     parts {
-        /// The runs; `state` is from the list of task states. It is `queued` for tasks that need
+        /// The ranges; `state` is from the list of task states. It is `queued` for tasks that need
         /// their second size of memory.
-        runs: [TaskRun; "task_run"] by run_count,
+        ranges: [AttemptRange; "attempt_range"] by range_count,
     }
 }
 
@@ -339,26 +339,26 @@ message! {
     TaskSettled {
         /// The worker's incarnation.
         worker_incarnation: u64,
-        /// Number of `runs`.
-        run_count: u64,
+        /// Number of `ranges`.
+        range_count: u64,
     }
     parts {
-        /// The runs; `state` is from the list of verdicts.
-        runs: [TaskRun; "task_run"] by run_count,
+        /// The ranges; `state` is from the list of verdicts.
+        ranges: [AttemptRange; "attempt_range"] by range_count,
     }
 }
 
 message! {
-    /// Asks a worker to return the tasks of these runs that it has not started.
+    /// Asks a worker to return the tasks of these ranges that it has not started.
     TaskRecall {
         /// Epoch of the balancer's lease.
         epoch: u64,
-        /// Number of `runs`.
-        run_count: u64,
+        /// Number of `ranges`.
+        range_count: u64,
     }
     parts {
-        /// The runs; `state` is 0.
-        runs: [TaskRun; "task_run"] by run_count,
+        /// The ranges; `state` is 0.
+        ranges: [AttemptRange; "attempt_range"] by range_count,
     }
 }
 
@@ -368,12 +368,12 @@ message! {
     TaskReturned {
         /// The worker's incarnation.
         worker_incarnation: u64,
-        /// Number of `runs`.
-        run_count: u64,
+        /// Number of `ranges`.
+        range_count: u64,
     }
     parts {
-        /// The runs; `state` is 0.
-        runs: [TaskRun; "task_run"] by run_count,
+        /// The ranges; `state` is 0.
+        ranges: [AttemptRange; "attempt_range"] by range_count,
     }
 }
 
@@ -400,7 +400,7 @@ message! {
 
 item! {
     /// Consecutive tasks with most of their inputs' bytes on the same machine.
-    "near_run" NearRun {
+    "near_range" NearRange {
         /// The machine.
         machine_uuid: WireUuid,
         /// First task.
@@ -420,13 +420,13 @@ message! {
         /// Number of tasks that the reply covers. It exceeds the queried number if all tasks have
         /// the same inputs.
         task_count: u64,
-        /// Number of `runs`.
-        run_count: u64,
+        /// Number of `ranges`.
+        range_count: u64,
     }
     parts {
         /// The tasks, by machine. A task may be listed under several equally good machines. If a
         /// task is not listed, all machines are equally good for it.
-        runs: [NearRun; "near_run"] by run_count,
+        ranges: [NearRange; "near_range"] by range_count,
     }
 }
 

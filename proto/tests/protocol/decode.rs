@@ -94,7 +94,7 @@ fn noise_and_mutations_never_panic() {
         accepted.set(accepted.get() + good);
         refused.set(refused.get() + bad);
     };
-    // A runner counts its cases over all its runs, so each run gets its own.
+    // A runner counts its cases over all its ranges, so each range gets its own.
     let runner =
         || TestRunner::new(Config { failure_persistence: None, ..Config::with_cases(3000) });
     let noise = prop::collection::vec(any::<u8>(), 0..400);

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use client::logic::answers::OutcomeRun;
+use client::logic::answers::OutcomeRange;
 use client::{Arrival, Client, output_length};
 use node::text::first_few;
 use proto::ids::{JobId, TaskIndex};
@@ -64,7 +64,7 @@ impl EventLoop<'_> {
     fn judge(
         &mut self,
         position: u64,
-        outcome: &OutcomeRun,
+        outcome: &OutcomeRange,
         outputs: &mut Vec<Output>,
     ) -> Result<bool, Failure> {
         let entry = self.entries.get_mut(&position).expect("each task arrives once");

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proto::ids::{BlockId, NodeId, RingVersion};
 use proto::limits;
-use proto::messages::node::{OlderRing, RegisterRun, RingMember, RingReply};
+use proto::messages::node::{OlderRing, RegisterRange, RingMember, RingReply};
 use proto::record::Record;
 use proto::register;
 use proto::ring::{CANDIDATE_COUNT, Member, Partition, Ring};
@@ -66,7 +66,7 @@ impl Rings {
             let by_it = RingUse::from_wire(item.holds_blocks).unwrap_or(RingUse::Blocks);
             before.push(Older { ring: ring(item.ring_version, its)?, by_it });
         }
-        let registers = read_registers(&newest, items_of::<RegisterRun>(registers)?)?;
+        let registers = read_registers(&newest, items_of::<RegisterRange>(registers)?)?;
         // The limit only bounds the cost of a wrong number; more replicas than nodes are harmless.
         let replica_count = (reply.replica_count as usize).clamp(1, limits::REPLICAS);
         let awaits_nodes = reply.awaited_count > 0;
@@ -160,19 +160,19 @@ impl Rings {
     }
 }
 
-/// Returns the active version of each register shard. Without any runs, all shards use `newest`.
-fn read_registers(newest: &Ring, runs: &[RegisterRun]) -> Option<Vec<RingVersion>> {
+/// Returns the active version of each register shard. Without any ranges, all shards use `newest`.
+fn read_registers(newest: &Ring, ranges: &[RegisterRange]) -> Option<Vec<RingVersion>> {
     let part_count = register::part_count(newest) as usize;
-    if runs.is_empty() {
+    if ranges.is_empty() {
         return Some(vec![newest.version(); part_count]);
     }
     let mut versions = Vec::with_capacity(part_count);
-    for run in runs {
-        let count = run.part_count as usize;
+    for range in ranges {
+        let count = range.part_count as usize;
         if count > part_count - versions.len() {
             return None;
         }
-        versions.extend(std::iter::repeat_n(RingVersion(run.ring_version), count));
+        versions.extend(std::iter::repeat_n(RingVersion(range.ring_version), count));
     }
     (versions.len() == part_count).then_some(versions)
 }

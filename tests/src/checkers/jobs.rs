@@ -85,7 +85,7 @@ struct ReceivedStatus {
     counts: (u64, u64),
 }
 
-/// The jobs of a run.
+/// The jobs of a range.
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
     /// The jobs that run no task, and so have no plan.
@@ -274,7 +274,8 @@ impl Jobs {
 
 impl Known {
     fn check_cancelled(&self, id: JobId, job: &Job, has_outcome: &[bool]) -> Result<(), Violation> {
-        let cancelled = BTreeSet::from_iter(job.added.cancelled.runs(0..self.task_count).flatten());
+        let cancelled =
+            BTreeSet::from_iter(job.added.cancelled.ranges(0..self.task_count).flatten());
         let is_wrong = |task: &u64| match cancelled.contains(task) {
             true => has_outcome[*task as usize] || !self.tasks_to_cancel.contains(task),
             false => job.state.is_final() && !has_outcome[*task as usize],
@@ -292,9 +293,9 @@ impl Known {
         sets.extend(job.failed.iter().map(|(how, set)| (how.exit_code, how.cause, set)));
         for (exit_code, cause, set) in sets {
             let mut from = 0;
-            while let Some(Range { start, end }) = set.next_run(from, self.task_count) {
-                let run = start as usize..end as usize;
-                let tasks = self.expected[run.clone()].iter().zip(&mut found[run]);
+            while let Some(Range { start, end }) = set.next_range(from, self.task_count) {
+                let indices = start as usize..end as usize;
+                let tasks = self.expected[indices.clone()].iter().zip(&mut found[indices]);
                 for (task, (&expected, is_found)) in (start..).zip(tasks) {
                     let promise = "with one retry, a sick worker beside healthy ones fails no task";
                     check(exit_code != SICK_EXIT_CODE, promise, || format!("task {task} of {id}"))?;

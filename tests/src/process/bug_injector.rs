@@ -8,11 +8,11 @@ use proto::messages::history::EventQuery;
 use proto::messages::job::{JobAccepted, JobCancel, JobQuery, JobSubmit, JobWatch, WatchedJob};
 use proto::messages::keyspace::KeyTransaction;
 use proto::messages::lock::LockTake;
-use proto::messages::node::{FeedBatch, FeedItem, LeaseRenew, LeaseReply, RunsUnfinished};
+use proto::messages::node::{FeedBatch, FeedItem, LeaseRenew, LeaseReply, RangesUnfinished};
 use proto::messages::part::{TaskCancel, TaskRange};
 use proto::messages::secret::SecretList;
 use proto::messages::task::{
-    TaskRun, TaskSettled, WorkerHeartbeat, WorkerStatus, WorkerStatusReply,
+    AttemptRange, TaskSettled, WorkerHeartbeat, WorkerStatus, WorkerStatusReply,
 };
 use proto::record::{Message, Record, encode, set_request_id};
 use proto::status::{Cause, TaskState, Verdict};
@@ -146,11 +146,12 @@ impl BugInjector {
     ) -> Option<Vec<u8>> {
         match self.planted? {
             InjectedBug::KilledElder if record.message_type() == WorkerHeartbeat::TYPE => {
-                let (heartbeat, [runs]) = record.open::<WorkerHeartbeat, 1>().ok()?;
-                let mut runs = items_of::<TaskRun>(runs)?.to_vec();
-                let running = runs.iter_mut().filter(|it| it.state == TaskState::Running.to_wire());
-                running.for_each(|run| run.state = TaskState::Queued.to_wire());
-                Some(encode(&heartbeat, &[bytes_of(&runs)]))
+                let (heartbeat, [ranges]) = record.open::<WorkerHeartbeat, 1>().ok()?;
+                let mut ranges = items_of::<AttemptRange>(ranges)?.to_vec();
+                let running =
+                    ranges.iter_mut().filter(|it| it.state == TaskState::Running.to_wire());
+                running.for_each(|range| range.state = TaskState::Queued.to_wire());
+                Some(encode(&heartbeat, &[bytes_of(&ranges)]))
             }
             InjectedBug::BlindRetry if record.message_type() == TaskSettled::TYPE => {
                 sender.node = NodeId(0);
@@ -167,16 +168,16 @@ impl BugInjector {
                 items.iter_mut().for_each(|item| item.move_number = 0);
                 Some(encode(&batch, &[bytes_of(&items), rest]))
             }
-            InjectedBug::LostRequeue if record.message_type() == RunsUnfinished::TYPE => {
-                let (mut answer, _) = record.open::<RunsUnfinished, 1>().ok()?;
-                answer.run_count = 0;
+            InjectedBug::LostRequeue if record.message_type() == RangesUnfinished::TYPE => {
+                let (mut answer, _) = record.open::<RangesUnfinished, 1>().ok()?;
+                answer.range_count = 0;
                 Some(encode(&answer, &[&[]]))
             }
-            InjectedBug::LossEnlarges if record.message_type() == RunsUnfinished::TYPE => {
-                let (answer, [runs]) = record.open::<RunsUnfinished, 1>().ok()?;
-                let mut runs = items_of::<TaskRun>(runs)?.to_vec();
-                runs.iter_mut().for_each(|run| run.state = Verdict::Larger.to_wire());
-                Some(encode(&answer, &[bytes_of(&runs)]))
+            InjectedBug::LossEnlarges if record.message_type() == RangesUnfinished::TYPE => {
+                let (answer, [ranges]) = record.open::<RangesUnfinished, 1>().ok()?;
+                let mut ranges = items_of::<AttemptRange>(ranges)?.to_vec();
+                ranges.iter_mut().for_each(|range| range.state = Verdict::Larger.to_wire());
+                Some(encode(&answer, &[bytes_of(&ranges)]))
             }
             InjectedBug::TwoPrimaries if record.message_type() == LeaseReply::TYPE => {
                 let (mut reply, parts) = record.open::<LeaseReply, 0>().ok()?;

@@ -4,7 +4,7 @@
 use client::logic::jobs::{Change, Request as Ask};
 use proto::description::Noop;
 use proto::ids::{BlockId, FileId, JobId, LogIndex};
-use proto::messages::part::ReusedRun;
+use proto::messages::part::ReusedRange;
 use proto::segment::{
     self, AccountingEntry, NewSection, Output, OutputContent, REUSED_ATTEMPT, TaskOutputs,
 };
@@ -88,7 +88,8 @@ fn submit(
     let segment = steps.put(&segment::encode(&[section]))?;
     let blocks = vec![BlockId(file.0), BlockId(segment.0)];
     requests.push(Request::Note(Observation::Reusing { job, blocks }));
-    let run = ReusedRun { task_count: 1, segment_uuid: segment.to_wire(), ..ReusedRun::default() };
+    let range =
+        ReusedRange { task_count: 1, segment_uuid: segment.to_wire(), ..ReusedRange::default() };
     let plan = JobPlan::new(job, Duration::ZERO, Noop::default(), 1);
-    steps.ask(submission_with(&plan, round, &[run])).map(drop)
+    steps.ask(submission_with(&plan, round, &[range])).map(drop)
 }

@@ -8,7 +8,7 @@ use client::logic::transfer::{Output, PutId, PutTerms};
 use node::logic::network::NetworkEffect;
 use node::logic::ranges::push;
 use proto::ids::{LogIndex, TaskIndex};
-use proto::messages::part::{ReuseSubmit, ReusedRun};
+use proto::messages::part::{ReuseSubmit, ReusedRange};
 use proto::record::encode;
 use proto::segment::{
     self, AccountingEntry, NewSection, OutputContent, REUSED_ATTEMPT, TaskOutputs,
@@ -33,7 +33,7 @@ enum Stage {
 pub(super) struct Reusing {
     segment: Vec<u8>,
     file: FilePlan,
-    runs: Vec<ReusedRun>,
+    ranges: Vec<ReusedRange>,
     stage: Stage,
 }
 
@@ -41,7 +41,7 @@ impl Reusing {
     pub(super) fn of(plan: &JobPlan, planted: Option<InjectedBug>) -> Option<Reusing> {
         let mut entries = Vec::new();
         let mut outputs = Vec::new();
-        let mut runs = Vec::new();
+        let mut ranges = Vec::new();
         for task_index in (0..plan.task_count).filter(|it| plan.is_reused(*it)) {
             let attempt = REUSED_ATTEMPT;
             let printed = plan.noop.printed(TaskIndex(task_index));
@@ -53,21 +53,21 @@ impl Reusing {
                     segment::Output { kind, name: Vec::new(), mode: 0, is_cut: false, content };
                 outputs.push(TaskOutputs { task_index, attempt, outputs: vec![stdout] });
             }
-            push(&mut runs, task_index..task_index + 1);
+            push(&mut ranges, task_index..task_index + 1);
         }
-        runs.truncate(
-            runs.len().checked_sub(1)? + usize::from(planted != Some(InjectedBug::LostReuse)),
+        ranges.truncate(
+            ranges.len().checked_sub(1)? + usize::from(planted != Some(InjectedBug::LostReuse)),
         );
         let segment =
             segment::encode(&[NewSection { job: plan.job, entries: &entries, outputs: &outputs }]);
         let file = FilePlanner::plan(&segment).expect("a segment is short");
-        let runs = runs.into_iter().map(|it| ReusedRun {
+        let ranges = ranges.into_iter().map(|it| ReusedRange {
             first_task: it.start,
             task_count: it.end - it.start,
             segment_uuid: file.file.to_wire(),
             is_noticed: 0,
         });
-        Some(Reusing { runs: runs.collect(), segment, file, stage: Stage::Due })
+        Some(Reusing { ranges: ranges.collect(), segment, file, stage: Stage::Due })
     }
 
     /// Takes the next step. Returns true once the masters have the job, or have forgotten it.
@@ -89,7 +89,7 @@ impl Reusing {
                 self.stage = Stage::Storing(put.expect("a client has few transfers"));
             }
             Stage::Stored { stamp } => {
-                let record = submission_with(plan, stamp, &self.runs);
+                let record = submission_with(plan, stamp, &self.ranges);
                 let exchange = Exchange::new(record, None).expect("a request");
                 self.stage = client
                     .session_mut()
@@ -135,8 +135,8 @@ impl Reusing {
 }
 
 /// Encodes the submission of a job whose reused results were stamped in `round`.
-pub(super) fn submission_with(plan: &JobPlan, round: u64, runs: &[ReusedRun]) -> Vec<u8> {
+pub(super) fn submission_with(plan: &JobPlan, round: u64, ranges: &[ReusedRange]) -> Vec<u8> {
     let submit = Request::Submit(plan.submission().with_files_of(round));
     let submit = submit.encode(LogIndex(0), LogIndex(0)).expect("a request");
-    encode(&ReuseSubmit::default(), &[&submit, bytes_of(runs)])
+    encode(&ReuseSubmit::default(), &[&submit, bytes_of(ranges)])
 }

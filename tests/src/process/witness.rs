@@ -10,7 +10,7 @@ use node::logic::network::{NetworkEvent, Peer, Sender};
 use proto::ids::{Epoch, Incarnation, JobId};
 use proto::messages::file::{BlockPut, BlockStored};
 use proto::messages::node::NodeRegistered;
-use proto::messages::task::{TaskRun, WorkerHeartbeatReply, WorkerRequest, WorkerStatusReply};
+use proto::messages::task::{AttemptRange, WorkerHeartbeatReply, WorkerRequest, WorkerStatusReply};
 use proto::record::{Envelope, Message, Record, Records, encode};
 use proto::status::{Role, Verdict};
 use proto::wire::{bytes_of, items_of};
@@ -79,19 +79,19 @@ impl Witness {
             }
             WorkerRequest::TYPE => self.is_dispatched(record, holds),
             WorkerStatusReply::TYPE => {
-                let (mut reply, [runs]) = record.open::<WorkerStatusReply, 1>().ok()?;
+                let (mut reply, [ranges]) = record.open::<WorkerStatusReply, 1>().ok()?;
                 let is_final =
-                    |run: &&TaskRun| Verdict::from_wire(run.state) == Some(Verdict::Final);
-                let runs = items_of::<TaskRun>(runs)?;
+                    |range: &&AttemptRange| Verdict::from_wire(range.state) == Some(Verdict::Final);
+                let ranges = items_of::<AttemptRange>(ranges)?;
                 self.second_count +=
-                    runs.iter().filter(is_final).map(|run| run.task_count).sum::<u64>();
+                    ranges.iter().filter(is_final).map(|range| range.task_count).sum::<u64>();
                 if self.planted != Some(InjectedBug::DuplicateCompletion) {
                     return None;
                 }
-                let runs: Vec<TaskRun> =
-                    runs.iter().filter(|run| !is_final(run)).copied().collect();
-                reply.run_count = runs.len() as u64;
-                Some(encode(&reply, &[bytes_of(&runs)]))
+                let ranges: Vec<AttemptRange> =
+                    ranges.iter().filter(|range| !is_final(range)).copied().collect();
+                reply.range_count = ranges.len() as u64;
+                Some(encode(&reply, &[bytes_of(&ranges)]))
             }
             _ => None,
         }

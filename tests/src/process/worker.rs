@@ -1,6 +1,6 @@
 //! A simulated worker: the production logic, with slots in which noop tasks take virtual time.
 //!
-//! A slot executes one run at a time, task by task, and reports finished tasks as a real worker's
+//! A slot executes one range at a time, task by task, and reports finished tasks as a real worker's
 //! threads would. See `merging.rs` for merges.
 
 use std::collections::BTreeMap;
@@ -43,13 +43,13 @@ use crate::report::{Counter, Report};
 /// The time that a task takes in addition to its own duration.
 const OVERHEAD: Duration = Duration(1);
 
-/// The number of runs at which a worker stops accepting more, plus one accepted earlier.
-const HELD_RUNS: usize = 20_001;
+/// The number of ranges at which a worker stops accepting more, plus one accepted earlier.
+const HELD_RANGES: usize = 20_001;
 
 /// How long a cancelled task in place goes on.
 pub(crate) const STOP_TIME: Duration = Duration::from_secs(4);
 
-/// A run of tasks in a slot.
+/// A range of tasks in a slot.
 struct Piece {
     spec: Arc<JobSpec>,
     tasks: Range<u64>,
@@ -447,8 +447,8 @@ impl Tier for WorkerProcess {
     }
 
     fn queues(&self, each: &mut dyn FnMut(Queue)) {
-        let length = self.logic.held().run_count();
-        each(Queue { name: "runs that a worker holds", length, bound: HELD_RUNS });
+        let length = self.logic.held().range_count();
+        each(Queue { name: "runs that a worker holds", length, bound: HELD_RANGES });
         let length = self.logic.result_bytes();
         let bound = RESULT_BYTES + OUTPUT_BYTES;
         each(Queue { name: "bytes of a worker's results", length, bound });
@@ -463,7 +463,7 @@ impl Tier for WorkerProcess {
 
     fn describe(&self) -> String {
         let held = self.logic.held();
-        format!("holds {} runs, {} tasks wait", held.run_count(), held.waiting_count())
+        format!("holds {} ranges, {} tasks wait", held.range_count(), held.waiting_count())
     }
 
     fn explain(&self, _job: JobId, _task: TaskIndex) -> String {

@@ -93,7 +93,7 @@ pub fn a_job_is_cancelled_while_its_group_has_nobody() -> ScenarioResult {
                 turn.begin_after(ms(300), Fault::Crash { process, death, down: Duration::ZERO });
             }
             if let Some((_, reply)) = arrives::<WorkerHeartbeatReply>(scene)
-                && reply.run_count > 0
+                && reply.range_count > 0
                 && left.iter().any(|name| name == scene.at)
             {
                 turn.fact("a worker that was left was told what to kill");

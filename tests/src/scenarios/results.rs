@@ -2,9 +2,9 @@
 
 use proto::description::Noop;
 use proto::ids::JobId;
-use proto::messages::node::RunsLost;
+use proto::messages::node::RangesLost;
 use proto::messages::task::{
-    TaskFree, TaskRun, TaskSettled, WorkerRequest, WorkerStatus, WorkerStatusReply,
+    AttemptRange, TaskFree, TaskSettled, WorkerRequest, WorkerStatus, WorkerStatusReply,
 };
 use proto::record::{Message, Record};
 use proto::status::{TaskState, Verdict};
@@ -25,14 +25,15 @@ fn status<'a>(scene: &'a Scene<'_>, state: TaskState) -> Option<(&'a str, Worker
     arrives::<WorkerStatus>(scene).filter(|(_, status)| status.state == state.to_wire())
 }
 
-/// Returns the runs in a record of type `M`, which must contain one list of runs.
-fn runs_of<M: Message>(record: &Record<'_>) -> Vec<TaskRun> {
+/// Returns the ranges in a record of type `M`, which must contain one list of ranges.
+fn ranges_of<M: Message>(record: &Record<'_>) -> Vec<AttemptRange> {
     if record.message_type() != M::TYPE {
         return Vec::new();
     }
     let parts = record.open::<M, 1>().ok();
-    let runs = parts.and_then(|(_, [runs])| items_of::<TaskRun>(runs).map(<[_]>::to_vec));
-    runs.unwrap_or_default()
+    let ranges =
+        parts.and_then(|(_, [ranges])| items_of::<AttemptRange>(ranges).map(<[_]>::to_vec));
+    ranges.unwrap_or_default()
 }
 
 /// Drops a task's completion to the masters twice, while the balancer learns that the slot is free.
@@ -154,8 +155,8 @@ pub fn a_worker_is_restarted_while_its_tasks_run() -> ScenarioResult {
                 turn.fact("its next life reported what crashed");
             }
             if let ScenarioEvent::Arrives(_, record) = scene.what {
-                let lost = runs_of::<RunsLost>(record);
-                if lost.iter().any(|run| run.state == TaskState::Lost.to_wire()) {
+                let lost = ranges_of::<RangesLost>(record);
+                if lost.iter().any(|range| range.state == TaskState::Lost.to_wire()) {
                     turn.fact("its balancer asked for what it held");
                 }
             }
@@ -175,8 +176,8 @@ pub fn a_dispatch_is_lost_on_its_way_to_a_living_worker() -> ScenarioResult {
                 turn.lose("a dispatch was lost");
             }
             if let ScenarioEvent::Arrives(_, record) = scene.what {
-                let lost = runs_of::<RunsLost>(record);
-                if lost.iter().any(|run| run.state == TaskState::Returned.to_wire()) {
+                let lost = ranges_of::<RangesLost>(record);
+                if lost.iter().any(|range| range.state == TaskState::Returned.to_wire()) {
                     turn.fact("the balancer asked for it as never begun");
                 }
             }
@@ -195,13 +196,13 @@ pub fn a_task_is_settled_and_nobody_holds_its_retry() -> ScenarioResult {
         world,
         Box::new(move |scene, turn| {
             let ScenarioEvent::Arrives(_, record) = scene.what else { return };
-            let settled = runs_of::<TaskSettled>(record);
-            if settled.iter().any(|run| run.state == Verdict::Again.to_wire())
+            let settled = ranges_of::<TaskSettled>(record);
+            if settled.iter().any(|range| range.state == Verdict::Again.to_wire())
                 && lost.insert(scene.at.to_owned())
             {
                 turn.lose("the news of the retry was lost");
             }
-            if !runs_of::<RunsLost>(record).is_empty() {
+            if !ranges_of::<RangesLost>(record).is_empty() {
                 turn.fact("the balancer asked for the task");
             }
         }),

@@ -17,12 +17,12 @@ use proto::limits::BLOCK_BYTES;
 
 use super::placeholders::{entry_path, origin, values};
 use super::{InputError, Inputs, JobInputs, LineReader};
-use crate::logic::inventory::WaitingRun;
+use crate::logic::inventory::WaitingRange;
 use crate::logic::job::JobSpec;
 use crate::runtime::Cancel;
 
-/// The most runs and tasks that are looked at.
-const RUNS: usize = 32;
+/// The most ranges and tasks that are looked at.
+const RANGES: usize = 32;
 const TASKS: usize = 256;
 
 /// The most bytes that are fetched for waiting tasks. They also take at most a quarter of the cache.
@@ -43,8 +43,8 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Wanted {
-    runs: Vec<(Arc<JobSpec>, Range<u64>)>,
-    /// True if the thread must look at the runs again.
+    ranges: Vec<(Arc<JobSpec>, Range<u64>)>,
+    /// True if the thread must look at the ranges again.
     is_new: bool,
     /// True if a limit has kept it from some of their tasks.
     is_held_back: bool,
@@ -74,27 +74,27 @@ impl Prefetcher {
     }
 
     /// Takes note of the tasks that wait now, in the order in which they will start.
-    pub(crate) fn want<'a>(&self, waiting: impl Iterator<Item = &'a WaitingRun>) {
+    pub(crate) fn want<'a>(&self, waiting: impl Iterator<Item = &'a WaitingRange>) {
         let has_own = |spec: &JobSpec| {
             spec.per_task_inputs().next().is_some()
                 || spec.options.results.iter().any(|it| it.is_per_task())
         };
-        let runs = waiting.take(RUNS).filter(|run| has_own(&run.spec));
-        let runs = Vec::from_iter(runs.map(|run| (run.spec.clone(), run.tasks.clone())));
+        let ranges = waiting.take(RANGES).filter(|range| has_own(&range.spec));
+        let ranges = Vec::from_iter(ranges.map(|range| (range.spec.clone(), range.tasks.clone())));
         let mut wanted = self.shared.wanted();
         let was_known = |(spec, tasks): &(Arc<JobSpec>, Range<u64>)| {
-            wanted.runs.iter().any(|(other, old)| {
+            wanted.ranges.iter().any(|(other, old)| {
                 let is_left = old.start < tasks.start && !wanted.is_held_back;
                 other.job == spec.job
                     && old.end == tasks.end
                     && (old.start == tasks.start || is_left)
             })
         };
-        if !runs.iter().all(was_known) {
+        if !ranges.iter().all(was_known) {
             wanted.is_new = true;
             self.shared.changed.notify_one();
         }
-        wanted.runs = runs;
+        wanted.ranges = ranges;
     }
 }
 
@@ -127,22 +127,22 @@ impl Ahead {
                 return;
             }
             wanted.is_new = false;
-            let runs = wanted.runs.clone();
+            let ranges = wanted.ranges.clone();
             drop(wanted);
-            self.fetched.retain(|&(job, task), _| waits(&runs, job, task));
+            self.fetched.retain(|&(job, task), _| waits(&ranges, job, task));
             if let Some(cache) = self.inputs.mounted.as_ref().and_then(|it| it.cache()) {
-                let has_all = self.fetch(&runs, &cache);
+                let has_all = self.fetch(&ranges, &cache);
                 self.shared.wanted().is_held_back = !has_all;
             }
         }
     }
 
     /// Returns false if a limit has left some tasks out.
-    fn fetch(&mut self, runs: &[(Arc<JobSpec>, Range<u64>)], cache: &CacheAccess) -> bool {
+    fn fetch(&mut self, ranges: &[(Arc<JobSpec>, Range<u64>)], cache: &CacheAccess) -> bool {
         let mut left = BYTES.min(cache.limit() / 4).saturating_sub(self.fetched.values().sum());
         let mut small = Vec::new();
         let mut has_all = true;
-        'runs: for (spec, tasks) in runs {
+        'ranges: for (spec, tasks) in ranges {
             let Ok(prepared) = self.inputs.prepare(spec, &|| true, &self.cancel) else { continue };
             let Some(view) = prepared.view() else { continue };
             for task in tasks.clone() {
@@ -150,7 +150,7 @@ impl Ahead {
                     continue;
                 } else if left == 0 || self.fetched.len() >= TASKS {
                     has_all = false;
-                    break 'runs;
+                    break 'ranges;
                 }
                 // The task itself reports what is wrong with its inputs.
                 let files = self.files_of(view, TaskIndex(task), cache);
@@ -161,7 +161,7 @@ impl Ahead {
                     left -= bytes;
                     if file.1 > BLOCK_BYTES as u64 && bytes > 0 {
                         cache.fetch_small(&std::mem::take(&mut small));
-                        let is_wanted = || waits(&self.shared.wanted().runs, spec.job, task);
+                        let is_wanted = || waits(&self.shared.wanted().ranges, spec.job, task);
                         cache.fetch_large(file, bytes, &is_wanted);
                     } else if bytes == file.1 {
                         small.push(file);
@@ -207,6 +207,6 @@ impl Ahead {
     }
 }
 
-fn waits(runs: &[(Arc<JobSpec>, Range<u64>)], job: JobId, task: u64) -> bool {
-    runs.iter().any(|(spec, tasks)| spec.job == job && tasks.contains(&task))
+fn waits(ranges: &[(Arc<JobSpec>, Range<u64>)], job: JobId, task: u64) -> bool {
+    ranges.iter().any(|(spec, tasks)| spec.job == job && tasks.contains(&task))
 }

@@ -21,7 +21,7 @@ use proto::description::{FullDescription, InputSource, JobDescription, Options, 
 use proto::ids::{BlockId, FileId, MachineId, NodeId, TaskIndex};
 use proto::limits::BLOCK_BYTES;
 use proto::manifest::Manifest;
-use proto::messages::task::{LocalityQuery, LocalityReply, NearRun};
+use proto::messages::task::{LocalityQuery, LocalityReply, NearRange};
 use proto::record::{Message, encode};
 use proto::register::{part_of, replicas};
 use proto::status::{BlockKind, Role};
@@ -179,8 +179,8 @@ fn answer(client: &Arc<Client>, question: &PendingQuery) -> Result<Vec<u8>, Clie
         task_count: tasks.end.saturating_sub(tasks.start),
         ..LocalityReply::default()
     };
-    let runs = runs(near, &tasks, has_own);
-    Ok(encode(&reply, &[bytes_of(&runs)]))
+    let ranges = ranges(near, &tasks, has_own);
+    Ok(encode(&reply, &[bytes_of(&ranges)]))
 }
 
 /// Adds the machines that hold replicas of the registers.
@@ -212,30 +212,30 @@ fn best(common: &BytesByMachine, own: &BytesByMachine) -> Vec<MachineId> {
     sum.into_keys().collect()
 }
 
-/// Groups the tasks into runs per machine. `near` yields the machines of each task if `is_each`,
+/// Groups the tasks into ranges per machine. `near` yields the machines of each task if `is_each`,
 /// and otherwise one list for all tasks.
-fn runs(
+fn ranges(
     near: impl Iterator<Item = Vec<MachineId>>,
     tasks: &Range<u64>,
     is_each: bool,
-) -> Vec<NearRun> {
-    let mut runs: Vec<NearRun> = Vec::new();
+) -> Vec<NearRange> {
+    let mut ranges: Vec<NearRange> = Vec::new();
     let mut last: BTreeMap<MachineId, usize> = BTreeMap::new();
     let task_count = if is_each { 1 } else { tasks.end.saturating_sub(tasks.start) };
     for (first_task, machines) in (tasks.start..).zip(near) {
         for machine in machines {
-            let before = last.get(&machine).and_then(|at| runs.get_mut(*at));
-            match before.filter(|run| run.first_task + run.task_count == first_task) {
-                Some(run) => run.task_count += task_count,
+            let before = last.get(&machine).and_then(|at| ranges.get_mut(*at));
+            match before.filter(|range| range.first_task + range.task_count == first_task) {
+                Some(range) => range.task_count += task_count,
                 None => {
-                    last.insert(machine, runs.len());
+                    last.insert(machine, ranges.len());
                     let machine_uuid = machine.to_wire();
-                    runs.push(NearRun { machine_uuid, first_task, task_count });
+                    ranges.push(NearRange { machine_uuid, first_task, task_count });
                 }
             }
         }
     }
-    runs
+    ranges
 }
 
 /// Returns how many bytes of each file are on each machine.
@@ -383,14 +383,14 @@ mod tests {
 
     #[test]
     fn consecutive_tasks_on_one_machine_form_one_run() {
-        let shown = |runs: Vec<NearRun>| -> Vec<(u128, u64, u64)> {
+        let shown = |ranges: Vec<NearRange>| -> Vec<(u128, u64, u64)> {
             let shown =
-                |it: &NearRun| (MachineId::from(it.machine_uuid).0, it.first_task, it.task_count);
-            runs.iter().map(shown).collect()
+                |it: &NearRange| (MachineId::from(it.machine_uuid).0, it.first_task, it.task_count);
+            ranges.iter().map(shown).collect()
         };
         let near = [vec![A], vec![A, B], vec![B], vec![], vec![B]];
-        let found = shown(runs(near.into_iter(), &(5..10), true));
+        let found = shown(ranges(near.into_iter(), &(5..10), true));
         assert_eq!(found, [(1, 5, 2), (2, 6, 2), (2, 9, 1)]);
-        assert_eq!(shown(runs([vec![A]].into_iter(), &(5..100), false)), [(1, 5, 95)]);
+        assert_eq!(shown(ranges([vec![A]].into_iter(), &(5..100), false)), [(1, 5, 95)]);
     }
 }

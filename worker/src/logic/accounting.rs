@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use proto::digest::Digest;
 use proto::ids::JobId;
-use proto::messages::task::TaskRun;
+use proto::messages::task::AttemptRange;
 use proto::segment::{self, AccountingEntry, ENTRY_BYTES, NewSection};
 use proto::status::BlockKind;
 use proto::time::{Duration, Instant};
@@ -26,8 +26,8 @@ const ENOUGH: usize = (64 << 10) / ENTRY_BYTES;
 /// less. Building and hashing this much blocks the event loop for a few milliseconds.
 const MOST: usize = (3 << 20) / ENTRY_BYTES;
 
-/// The maximum number of runs per segment, so that its report fits in a status frame.
-const MOST_RUNS: usize = 1_000;
+/// The maximum number of ranges per segment, so that its report fits in a status frame.
+const MOST_RANGES: usize = 1_000;
 
 /// The waiting entries and the segment that is being stored.
 #[derive(Clone, Debug, Default)]
@@ -100,18 +100,18 @@ impl Accounting {
 
     fn make_segment(&mut self, now: Instant) -> (StoredSegment, NewSegment) {
         let mut sections: Vec<(JobId, Vec<AccountingEntry>)> = Vec::new();
-        let mut runs: Vec<TaskRun> = Vec::new();
+        let mut ranges: Vec<AttemptRange> = Vec::new();
         let mut space = MOST;
         let mut replica_count = 0;
         while space > 0
-            && runs.len() < MOST_RUNS
+            && ranges.len() < MOST_RANGES
             && let Some(mut job) = self.waiting.first_entry()
         {
             let (id, replicas_of_job) = *job.key();
             let of_job = job.get_mut();
             let mut entries: Vec<_> = of_job.drain(..space.min(of_job.len())).collect();
             entries.sort_unstable_by_key(|entry| (entry.task_index, entry.attempt));
-            let mut fits = |entry: &AccountingEntry| extend(&mut runs, id, entry.task_index);
+            let mut fits = |entry: &AccountingEntry| extend(&mut ranges, id, entry.task_index);
             let taken = entries.iter().map_while(|entry| fits(entry).then_some(())).count();
             for entry in entries.drain(taken..).rev() {
                 of_job.push_front(entry);
@@ -134,7 +134,10 @@ impl Accounting {
             .collect();
         let content = segment::encode(&parts);
         let file = Digest::of(BlockKind::Content, &content).file_id();
-        (StoredSegment { file, runs, stored_round: 0 }, NewSegment { file, content, replica_count })
+        (
+            StoredSegment { file, ranges, stored_round: 0 },
+            NewSegment { file, content, replica_count },
+        )
     }
 
     /// Records that the segment is durable with this stamp. Returns the report for the masters.
@@ -158,20 +161,25 @@ impl Accounting {
     }
 }
 
-/// Adds a task to the last run, or starts a new run. Returns false if that would exceed
-/// `MOST_RUNS`.
-fn extend(runs: &mut Vec<TaskRun>, job: JobId, task: u64) -> bool {
+/// Adds a task to the last range, or starts a new range. Returns false if that would exceed
+/// `MOST_RANGES`.
+fn extend(ranges: &mut Vec<AttemptRange>, job: JobId, task: u64) -> bool {
     let job_uuid = job.to_wire();
-    if let Some(run) = runs.last_mut()
-        && run.job_uuid == job_uuid
-        && run.first_task + run.task_count == task
+    if let Some(range) = ranges.last_mut()
+        && range.job_uuid == job_uuid
+        && range.first_task + range.task_count == task
     {
-        run.task_count += 1;
+        range.task_count += 1;
         return true;
     }
-    let has_space = runs.len() < MOST_RUNS;
+    let has_space = ranges.len() < MOST_RANGES;
     if has_space {
-        runs.push(TaskRun { job_uuid, first_task: task, task_count: 1, ..TaskRun::default() });
+        ranges.push(AttemptRange {
+            job_uuid,
+            first_task: task,
+            task_count: 1,
+            ..AttemptRange::default()
+        });
     }
     has_space
 }
@@ -190,7 +198,7 @@ mod tests {
     }
 
     fn tasks(stored: &StoredSegment) -> Vec<(u64, u64)> {
-        stored.runs.iter().map(|run| (run.first_task, run.task_count)).collect()
+        stored.ranges.iter().map(|range| (range.first_task, range.task_count)).collect()
     }
 
     #[test]
@@ -230,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_are_bounded_in_entries_and_runs_and_lose_no_entry() {
+    fn segments_are_bounded_in_entries_and_ranges_and_lose_no_entry() {
         let mut accounting = Accounting::default();
         let now = Instant(5);
         for job in 0..3 {
@@ -244,9 +252,9 @@ mod tests {
             let read = Segment::open(&segment.content).unwrap();
             let count: usize = read.sections().iter().map(|section| section.entries.len()).sum();
             let stored = accounting.stored(1).unwrap();
-            let named: u64 = stored.runs.iter().map(|run| run.task_count).sum();
+            let named: u64 = stored.ranges.iter().map(|range| range.task_count).sum();
             assert_eq!(named, count as u64);
-            assert!(count <= MOST && stored.runs.len() <= MOST_RUNS);
+            assert!(count <= MOST && stored.ranges.len() <= MOST_RANGES);
             seen += count;
             accounting.check_invariants();
         }

@@ -378,7 +378,7 @@ impl Heartbeat {
             Some(former) => (former.membership, MOVED),
             None => (self.membership, self.refusing),
         };
-        let (runs, foreign_count) = held.inventory_for(membership.assignment);
+        let (ranges, foreign_count) = held.inventory_for(membership.assignment);
         let round_trip = balancer.round_trip.mean().unwrap_or_default();
         let message = WorkerHeartbeat {
             worker_incarnation: self.incarnation.0,
@@ -403,6 +403,6 @@ impl Heartbeat {
             round_trip_us: round_trip.as_micros(),
             ..WorkerHeartbeat::default()
         };
-        encode(&message, &[bytes_of(&runs)])
+        encode(&message, &[bytes_of(&ranges)])
     }
 }

@@ -8,13 +8,13 @@ use node::logic::refusal::Refusal;
 use proto::description::{DEFAULT_GRACE, LAST_SAVE_TIME, Runtime};
 use proto::ids::{Epoch, FileId, JobId};
 use proto::limits;
-use proto::messages::task::{TaskReturned, TaskRun, WorkerRequest};
+use proto::messages::task::{AttemptRange, TaskReturned, WorkerRequest};
 use proto::record::{Message, Record, RecordError, encode};
 use proto::status::{Cause, ErrorCode, Order, TaskState};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
-use super::inventory::{Started, WaitingRun, task_run};
+use super::inventory::{Started, WaitingRange, attempt_range};
 use super::job::JobSpec;
 use super::packing::OUTPUT_BYTES;
 use super::results::Outcome;
@@ -44,7 +44,7 @@ impl Worker {
             return Ok(());
         };
         let tasks = request.first_task..end;
-        let run = task_run(job, &tasks, request.attempt, 0);
+        let range = attempt_range(job, &tasks, request.attempt, 0);
         // Epochs are comparable only within one assignment. A sender with epoch 0 gets the epoch
         // error regardless of its assignment.
         let is_meant = request.worker_incarnation == self.setting.incarnation.0
@@ -55,7 +55,7 @@ impl Worker {
             let epoch = self.membership.epoch;
             let text = format!("epoch {found} is over: this worker has seen epoch {epoch}");
             refuse(link, record, ErrorCode::OldEpoch, text, network);
-            self.send_returned(link, &[run], network);
+            self.send_returned(link, &[range], network);
             return Ok(());
         }
         if !is_meant {
@@ -63,7 +63,7 @@ impl Worker {
                 // The masters have moved this worker, and their reply is in flight or was lost.
                 self.register_due = now;
             }
-            self.send_returned(link, &[run], network);
+            self.send_returned(link, &[range], network);
             return Ok(());
         }
         self.membership.epoch = Epoch(request.epoch);
@@ -72,7 +72,7 @@ impl Worker {
             spec.as_ref().is_ok_and(|it| matches!(it.description.runtime, Runtime::Mark { .. }));
         let is_refusing = if is_walk { self.is_leaving() } else { self.is_refusing() };
         if is_refusing || self.held.holds(job, &tasks, request.attempt) {
-            self.send_returned(link, &[run], network);
+            self.send_returned(link, &[range], network);
             return Ok(());
         }
         let attempt = request.attempt;
@@ -81,21 +81,21 @@ impl Worker {
             Ok(spec) if is_walk || self.takes_as_question(&spec, &tasks) => {
                 self.start_without_slot(
                     now,
-                    WaitingRun { spec, tasks, attempt, assignment },
+                    WaitingRange { spec, tasks, attempt, assignment },
                     effects,
                 );
             }
             Ok(spec) if self.capacity.holds(&spec.description) => {
-                self.held.wait(WaitingRun { spec, tasks, attempt, assignment });
+                self.held.wait(WaitingRange { spec, tasks, attempt, assignment });
             }
-            Ok(_) => self.send_returned(link, &[run], network),
+            Ok(_) => self.send_returned(link, &[range], network),
             Err(error) => {
                 // Dispatching the tasks again would not help, so they all fail now.
                 effects.push(Effect::Warn(format!("job {job} cannot be executed here: {error}")));
                 let state = TaskState::Failed;
                 self.held.add_ended(job, tasks.clone(), attempt, assignment);
-                let freed = TaskRun { state: state.to_wire(), ..run };
-                self.freed.entry(job).or_default().runs.push(freed);
+                let freed = AttemptRange { state: state.to_wire(), ..range };
+                self.freed.entry(job).or_default().ranges.push(freed);
                 self.results.add(Outcome {
                     job,
                     tasks,
@@ -114,48 +114,58 @@ impl Worker {
         Ok(())
     }
 
-    fn send_returned(&mut self, link: Link, runs: &[TaskRun], network: &mut Vec<NetworkEffect>) {
-        if !runs.is_empty() {
-            let record = self.returned(runs);
+    fn send_returned(
+        &mut self,
+        link: Link,
+        ranges: &[AttemptRange],
+        network: &mut Vec<NetworkEffect>,
+    ) {
+        if !ranges.is_empty() {
+            let record = self.returned(ranges);
             network.push(NetworkEffect::Send { to: Peer::Link(link), record });
         }
     }
 
     /// Returns tasks that will not start here to all balancers.
-    pub(super) fn return_to_all(&mut self, runs: &[TaskRun], network: &mut Vec<NetworkEffect>) {
-        if !runs.is_empty() {
-            let record = self.returned(runs);
+    pub(super) fn return_to_all(
+        &mut self,
+        ranges: &[AttemptRange],
+        network: &mut Vec<NetworkEffect>,
+    ) {
+        if !ranges.is_empty() {
+            let record = self.returned(ranges);
             self.balancers.send_all(&record, network);
         }
     }
 
-    /// Encodes returned runs. The balancers may then dispatch nothing here until the next heartbeat.
-    fn returned(&mut self, runs: &[TaskRun]) -> Vec<u8> {
+    /// Encodes returned ranges. The balancers may then dispatch nothing here until the next heartbeat.
+    fn returned(&mut self, ranges: &[AttemptRange]) -> Vec<u8> {
         self.balancers.hurry();
         let worker_incarnation = self.setting.incarnation.0;
-        encode(&TaskReturned { worker_incarnation, ..TaskReturned::default() }, &[bytes_of(runs)])
+        encode(&TaskReturned { worker_incarnation, ..TaskReturned::default() }, &[bytes_of(ranges)])
     }
 
     /// Returns all waiting tasks to the balancers.
     pub(super) fn return_waiting(&mut self, network: &mut Vec<NetworkEffect>) {
         let waiting = self.held.recall_all();
-        let run = |run: &WaitingRun| task_run(run.spec.job, &run.tasks, run.attempt, 0);
-        let returned: Vec<TaskRun> = waiting.iter().map(run).collect();
+        let range =
+            |range: &WaitingRange| attempt_range(range.spec.job, &range.tasks, range.attempt, 0);
+        let returned: Vec<AttemptRange> = waiting.iter().map(range).collect();
         self.return_to_all(&returned, network);
     }
 
-    /// Returns the waiting tasks of these runs to the balancer on `link`.
+    /// Returns the waiting tasks of these ranges to the balancer on `link`.
     pub(super) fn give_back(
         &mut self,
         link: Link,
-        runs: &[TaskRun],
+        ranges: &[AttemptRange],
         network: &mut Vec<NetworkEffect>,
     ) {
         let mut returned = Vec::new();
-        for run in runs {
-            let job = run.job_uuid.into();
-            let pieces = self.held.recall(job, &range_of(run), run.attempt);
-            returned.extend(pieces.iter().map(|piece| task_run(job, piece, run.attempt, 0)));
+        for range in ranges {
+            let job = range.job_uuid.into();
+            let pieces = self.held.recall(job, &range_of(range), range.attempt);
+            returned.extend(pieces.iter().map(|piece| attempt_range(job, piece, range.attempt, 0)));
         }
         self.send_returned(link, &returned, network);
     }
@@ -165,50 +175,52 @@ impl Worker {
     pub(super) fn obey(
         &mut self,
         now: Instant,
-        orders: &[TaskRun],
+        orders: &[AttemptRange],
         effects: &mut Vec<Effect>,
         network: &mut Vec<NetworkEffect>,
     ) {
         self.interruptions
             .order_wait(now, orders.iter().filter(|it| it.state == Order::Wait.to_wire()));
-        let kills = orders.iter().filter(|run| Order::from_wire(run.state) == Some(Order::Kill));
+        let kills =
+            orders.iter().filter(|range| Order::from_wire(range.state) == Some(Order::Kill));
         let is_killed = |outcome: &Outcome| {
-            kills.clone().any(|run| {
-                (run.job_uuid, run.attempt) == (outcome.job.to_wire(), outcome.attempt)
-                    && range_of(run).contains(&outcome.tasks.start)
+            kills.clone().any(|range| {
+                (range.job_uuid, range.attempt) == (outcome.job.to_wire(), outcome.attempt)
+                    && range_of(range).contains(&outcome.tasks.start)
             })
         };
         if kills.clone().next().is_some() {
             self.end_waits(is_killed);
         }
         let mut thinned_jobs = BTreeSet::new();
-        for run in kills {
-            let job = run.job_uuid.into();
-            let tasks = range_of(run);
-            if !self.held.recall(job, &tasks, run.attempt).is_empty() {
+        for range in kills {
+            let job = range.job_uuid.into();
+            let tasks = range_of(range);
+            if !self.held.recall(job, &tasks, range.attempt).is_empty() {
                 thinned_jobs.insert(job);
             }
-            let slots = self.held.kill(job, &tasks, run.attempt);
+            let slots = self.held.kill(job, &tasks, range.attempt);
             effects.extend(slots.into_iter().map(|slot| Effect::Cancel { slot }));
         }
         // A batch with a gap would start in two slots, and a limit has counted one.
-        let may_have_gap =
-            |run: &WaitingRun| run.spec.runs_in_batches() && thinned_jobs.contains(&run.spec.job);
+        let may_have_gap = |range: &WaitingRange| {
+            range.spec.runs_in_batches() && thinned_jobs.contains(&range.spec.job)
+        };
         if !thinned_jobs.is_empty() && self.held.waiting().any(may_have_gap) {
             self.return_waiting(network);
         }
-        for run in orders {
-            let job = run.job_uuid.into();
-            match Order::from_wire(run.state) {
+        for range in orders {
+            let job = range.job_uuid.into();
+            match Order::from_wire(range.state) {
                 Some(Order::Requeue) => {
                     let is_selected = |started: &Started| {
-                        (started.spec.job, started.attempt) == (job, run.attempt)
-                            && range_of(run).contains(&started.tasks.start)
+                        (started.spec.job, started.attempt) == (job, range.attempt)
+                            && range_of(range).contains(&started.tasks.start)
                     };
                     self.requeue(is_selected, effects, network);
                 }
                 Some(Order::TimeLimit) => {
-                    let limit = Duration(run.first_task);
+                    let limit = Duration(range.first_task);
                     let slots = self.held.set_time_limit(job, limit);
                     effects
                         .extend(slots.into_iter().map(|slot| Effect::SetTimeLimit { slot, limit }));

@@ -5,14 +5,14 @@ use std::ops::Range;
 use node::logic::network::NetworkEffect;
 use proto::description::Runtime;
 use proto::ids::{FileId, JobId};
-use proto::messages::task::{TaskFree, TaskRun};
+use proto::messages::task::{AttemptRange, TaskFree};
 use proto::record::encode;
 use proto::segment::{AccountingEntry, Output};
 use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
-use super::inventory::{Started, WaitingRun, task_run};
+use super::inventory::{Started, WaitingRange, attempt_range};
 use super::job::JobSpec;
 use super::packing::Written;
 use super::results::{AttemptId, Outcome};
@@ -62,7 +62,7 @@ impl Worker {
             self.end_in_slot(now, end.slot);
             // The masters never hear of this attempt, so it counts against no limit.
             self.held.settle(job, &tasks, attempt);
-            self.return_to_all(&[task_run(job, &tasks, attempt, 0)], network);
+            self.return_to_all(&[attempt_range(job, &tasks, attempt, 0)], network);
             // A balancer dispatches nothing here before the next heartbeat.
             return self.balancers.flush_at_once(now);
         }
@@ -155,7 +155,7 @@ impl Worker {
         freed.busy_us += wall_us;
         freed.cannot_start |= cannot_start;
         let state = if must_grow { TaskState::Queued } else { end.state };
-        extend_runs(&mut freed.runs, job, task, attempt, state);
+        extend_ranges(&mut freed.ranges, job, task, attempt, state);
         self.end_in_slot(now, end.slot);
     }
 
@@ -246,8 +246,8 @@ impl Worker {
         let takes_no_tasks = self.is_leaving() || self.is_short_of_space;
         if takes_no_tasks || started.goes_back() || started.spec.runs_in_batches() {
             let job = started.spec.job;
-            let run = |tasks| task_run(job, tasks, started.attempt, 0);
-            let returned: Vec<_> = wanted.iter().map(run).collect();
+            let range = |tasks| attempt_range(job, tasks, started.attempt, 0);
+            let returned: Vec<_> = wanted.iter().map(range).collect();
             self.return_to_all(&returned, network);
             return;
         }
@@ -255,7 +255,7 @@ impl Worker {
             let spec = started.spec.clone();
             let attempt = started.attempt;
             let assignment = started.assignment;
-            self.held.wait_first(WaitingRun { spec, tasks, attempt, assignment });
+            self.held.wait_first(WaitingRange { spec, tasks, attempt, assignment });
         }
     }
 
@@ -273,11 +273,11 @@ impl Worker {
     pub(super) fn start_without_slot(
         &mut self,
         now: Instant,
-        run: WaitingRun,
+        range: WaitingRange,
         effects: &mut Vec<Effect>,
     ) {
         let slot = self.capacity.unused_slot();
-        self.held.wait_first(run);
+        self.held.wait_first(range);
         let Some(Started { spec, tasks, attempt, .. }) = self.held.start(slot, 1) else { return };
         let devices = self.capacity.book(slot, &spec.description);
         self.capacity.set_lent(slot, true);
@@ -288,16 +288,16 @@ impl Worker {
     /// Fills the free slots with waiting tasks, in dispatch order.
     pub(super) fn start_tasks(&mut self, effects: &mut Vec<Effect>) {
         while !self.is_full()
-            && let Some(run) = self.held.next()
-            && let Some(slot) = self.capacity.slot_for(&run.spec.description)
+            && let Some(range) = self.held.next()
+            && let Some(slot) = self.capacity.slot_for(&range.spec.description)
         {
-            let piece = self.means.get(&run.spec.job).map_or(1.0, |means| {
+            let piece = self.means.get(&range.spec.job).map_or(1.0, |means| {
                 let by_time = PIECE.as_micros() as f64 / means.wall_us.max(1.0);
                 by_time.min(PIECE_BYTES / means.output_bytes.max(1.0))
             });
             // Share the waiting tasks among all free slots before giving any slot a large piece.
             let share = self.held.waiting_count().div_ceil(self.free_slot_count().into());
-            let limit = match run.spec.options.batch_size {
+            let limit = match range.spec.options.batch_size {
                 0 => (piece as u64).clamp(1, PIECE_TASKS).min(share),
                 size => size.into(),
             };
@@ -325,7 +325,7 @@ impl Worker {
         }
         let due = *self.free_due.get_or_insert(now + GATHERING);
         let freed: u64 =
-            self.freed.values().flat_map(|it| &it.runs).map(|run| run.task_count).sum();
+            self.freed.values().flat_map(|it| &it.ranges).map(|range| range.task_count).sum();
         // Enough means as many tasks as have finished, on top of those about to start.
         let wanted = freed + u64::from(self.free_slot_count()) + u64::from(self.setting.slot_count);
         let is_busy = self.held.waiting_count() >= wanted;
@@ -338,14 +338,15 @@ impl Worker {
 
     /// Notifies the balancers of finished tasks immediately, so that they can dispatch more.
     pub(super) fn send_completions(&mut self, network: &mut Vec<NetworkEffect>) {
-        for Freed { busy_us, runs, cannot_start } in std::mem::take(&mut self.freed).into_values() {
+        for Freed { busy_us, ranges, cannot_start } in std::mem::take(&mut self.freed).into_values()
+        {
             let free = TaskFree {
                 worker_incarnation: self.setting.incarnation.0,
                 busy_us,
                 cannot_start: cannot_start.into(),
                 ..TaskFree::default()
             };
-            self.balancers.send_all(&encode(&free, &[bytes_of(&runs)]), network);
+            self.balancers.send_all(&encode(&free, &[bytes_of(&ranges)]), network);
         }
         self.free_due = None;
         if self.means.len() > MEANS {
@@ -354,16 +355,22 @@ impl Worker {
     }
 }
 
-/// Adds a task to the last run if it continues that, and else as a new run.
-fn extend_runs(runs: &mut Vec<TaskRun>, job: JobId, task: u64, attempt: u64, state: TaskState) {
+/// Adds a task to the last range if it continues that, and else as a new range.
+fn extend_ranges(
+    ranges: &mut Vec<AttemptRange>,
+    job: JobId,
+    task: u64,
+    attempt: u64,
+    state: TaskState,
+) {
     let state = state.to_wire();
-    match runs.last_mut() {
+    match ranges.last_mut() {
         Some(last)
             if last.first_task + last.task_count == task
                 && (last.attempt, last.state) == (attempt, state) =>
         {
             last.task_count += 1;
         }
-        _ => runs.push(task_run(job, &(task..task + 1), attempt, state)),
+        _ => ranges.push(attempt_range(job, &(task..task + 1), attempt, state)),
     }
 }

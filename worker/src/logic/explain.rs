@@ -58,12 +58,12 @@ impl Worker {
         };
         // The inventory lists waiting tasks in start order, then running tasks, then finished ones.
         let mut before = 0u64;
-        for run in self.held().inventory() {
-            let tasks = range_of(&run);
+        for range in self.held().inventory() {
+            let tasks = range_of(&range);
             let count = tasks.end - tasks.start;
-            let attempt = run.attempt;
-            let is_it = JobId::from(run.job_uuid) == job;
-            let state = TaskState::from_wire(run.state);
+            let attempt = range.attempt;
+            let is_it = JobId::from(range.job_uuid) == job;
+            let state = TaskState::from_wire(range.state);
             match state {
                 Some(TaskState::Queued) => {
                     let position = task.map_or(0, |task| task.0.saturating_sub(tasks.start));

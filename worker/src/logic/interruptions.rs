@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use node::logic::ranges::range_of;
 use proto::ids::JobId;
-use proto::messages::task::TaskRun;
+use proto::messages::task::AttemptRange;
 use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 
@@ -85,11 +85,15 @@ impl Interruptions {
         None
     }
 
-    /// Makes the failures of these runs wait.
-    pub(super) fn order_wait<'a>(&mut self, now: Instant, runs: impl Iterator<Item = &'a TaskRun>) {
+    /// Makes the failures of these ranges wait.
+    pub(super) fn order_wait<'a>(
+        &mut self,
+        now: Instant,
+        ranges: impl Iterator<Item = &'a AttemptRange>,
+    ) {
         self.orders.retain(|_, until| now < *until);
-        for run in runs {
-            let key = (run.job_uuid.into(), run.attempt, run.first_task, range_of(run).end);
+        for range in ranges {
+            let key = (range.job_uuid.into(), range.attempt, range.first_task, range_of(range).end);
             if self.orders.len() < ORDERS || self.orders.contains_key(&key) {
                 self.orders.insert(key, now + ORDERED_WAIT);
             }

@@ -10,15 +10,15 @@ use std::sync::Arc;
 use node::logic::range_set::RangeSet;
 use node::logic::ranges::{range_of, without};
 use proto::ids::JobId;
-use proto::messages::task::TaskRun;
+use proto::messages::task::AttemptRange;
 use proto::status::TaskState;
 use proto::time::Duration;
 
 use super::job::JobSpec;
 
-/// A waiting run, or the unstarted rest of one.
+/// A waiting range, or the unstarted rest of one.
 #[derive(Clone, Debug)]
-pub struct WaitingRun {
+pub struct WaitingRange {
     pub spec: Arc<JobSpec>,
     pub tasks: Range<u64>,
     /// The attempt under which the tasks were dispatched.
@@ -53,18 +53,23 @@ impl Started {
 /// All tasks that the worker holds.
 #[derive(Clone, Debug, Default)]
 pub struct TaskInventory {
-    waiting: VecDeque<WaitingRun>,
+    waiting: VecDeque<WaitingRange>,
     /// The tasks of each slot.
     started: BTreeMap<u32, Started>,
     /// Finished tasks that are not settled, by job, attempt and assignment.
     ended: BTreeMap<(JobId, u64, u64), RangeSet>,
     waiting_count: u64,
-    ended_run_count: usize,
+    ended_range_count: usize,
 }
 
-/// Builds a `TaskRun` for an inventory or a message.
-pub(super) fn task_run(job: JobId, tasks: &Range<u64>, attempt: u64, state: u8) -> TaskRun {
-    TaskRun {
+/// Builds a `AttemptRange` for an inventory or a message.
+pub(super) fn attempt_range(
+    job: JobId,
+    tasks: &Range<u64>,
+    attempt: u64,
+    state: u8,
+) -> AttemptRange {
+    AttemptRange {
         job_uuid: job.to_wire(),
         first_task: tasks.start,
         task_count: tasks.end - tasks.start,
@@ -85,76 +90,78 @@ impl TaskInventory {
         self.waiting_count
     }
 
-    /// Returns the number of runs in all states, which is the length of a heartbeat's inventory.
+    /// Returns the number of ranges in all states, which is the length of a heartbeat's inventory.
     #[must_use]
-    pub fn run_count(&self) -> usize {
-        self.waiting.len() + self.started.len() + self.ended_run_count
+    pub fn range_count(&self) -> usize {
+        self.waiting.len() + self.started.len() + self.ended_range_count
     }
 
     /// Returns true if any of these tasks is held under this attempt.
     #[must_use]
     pub fn holds(&self, job: JobId, tasks: &Range<u64>, attempt: u64) -> bool {
         let touches = |other: &Range<u64>| other.start < tasks.end && other.end > tasks.start;
-        let waiting = self.waiting.iter().map(|run| (run.spec.job, run.attempt, &run.tasks));
-        let started = self.started.values().map(|run| (run.spec.job, run.attempt, &run.tasks));
+        let waiting =
+            self.waiting.iter().map(|range| (range.spec.job, range.attempt, &range.tasks));
+        let started =
+            self.started.values().map(|range| (range.spec.job, range.attempt, &range.tasks));
         let is_held = waiting
             .chain(started)
             .any(|(id, other, of)| (id, other) == (job, attempt) && touches(of));
         let mut ended = self.ended.range(under_any(job, attempt));
-        is_held || ended.any(|(_, runs)| runs.first_within(tasks).is_some())
+        is_held || ended.any(|(_, ranges)| ranges.first_within(tasks).is_some())
     }
 
     /// Returns true if any held task was dispatched under this assignment or an earlier one. A
     /// group may have inherited earlier tasks together with the worker.
     #[must_use]
     pub fn holds_up_to(&self, assignment: u64) -> bool {
-        self.waiting.iter().any(|run| run.assignment <= assignment)
-            || self.started.values().any(|run| run.assignment <= assignment)
+        self.waiting.iter().any(|range| range.assignment <= assignment)
+            || self.started.values().any(|range| range.assignment <= assignment)
             || self.ended.keys().any(|(_, _, of)| *of <= assignment)
     }
 
     /// Returns the number of running questions of transfers.
     pub(super) fn question_count(&self) -> usize {
-        let specs = self.started.values().map(|run| &run.spec);
+        let specs = self.started.values().map(|range| &range.spec);
         specs.filter(|spec| spec.description.is_question(&spec.options)).count()
     }
 
-    /// Queues a dispatched run.
-    pub fn wait(&mut self, run: WaitingRun) {
-        self.waiting_count += run.tasks.end - run.tasks.start;
-        self.waiting.push_back(run);
+    /// Queues a dispatched range.
+    pub fn wait(&mut self, range: WaitingRange) {
+        self.waiting_count += range.tasks.end - range.tasks.start;
+        self.waiting.push_back(range);
     }
 
-    /// Requeues, at the front, a run that a slot did not start.
-    pub fn wait_first(&mut self, run: WaitingRun) {
-        self.waiting_count += run.tasks.end - run.tasks.start;
-        self.waiting.push_front(run);
+    /// Requeues, at the front, a range that a slot did not start.
+    pub fn wait_first(&mut self, range: WaitingRange) {
+        self.waiting_count += range.tasks.end - range.tasks.start;
+        self.waiting.push_front(range);
     }
 
-    /// Returns the run whose tasks start next.
+    /// Returns the range whose tasks start next.
     #[must_use]
-    pub fn next(&self) -> Option<&WaitingRun> {
+    pub fn next(&self) -> Option<&WaitingRange> {
         self.waiting.front()
     }
 
-    /// Returns the waiting runs in the order in which they start.
-    pub fn waiting(&self) -> impl Iterator<Item = &WaitingRun> {
+    /// Returns the waiting ranges in the order in which they start.
+    pub fn waiting(&self) -> impl Iterator<Item = &WaitingRange> {
         self.waiting.iter()
     }
 
-    /// Hands up to `limit` tasks from the first waiting run to a slot.
+    /// Hands up to `limit` tasks from the first waiting range to a slot.
     ///
     /// # Panics
     /// Panics if the slot already has tasks.
     pub fn start(&mut self, slot: u32, limit: u64) -> Option<Started> {
-        let run = self.waiting.front_mut()?;
-        let end = run.tasks.end.min(run.tasks.start.saturating_add(limit.max(1)));
-        let tasks = run.tasks.start..end;
-        run.tasks.start = end;
-        let spec = run.spec.clone();
-        let attempt = run.attempt;
-        let assignment = run.assignment;
-        if run.tasks.is_empty() {
+        let range = self.waiting.front_mut()?;
+        let end = range.tasks.end.min(range.tasks.start.saturating_add(limit.max(1)));
+        let tasks = range.tasks.start..end;
+        range.tasks.start = end;
+        let spec = range.spec.clone();
+        let attempt = range.attempt;
+        let assignment = range.assignment;
+        if range.tasks.is_empty() {
             self.waiting.pop_front();
         }
         self.waiting_count -= tasks.end - tasks.start;
@@ -222,21 +229,21 @@ impl TaskInventory {
     /// Adds finished tasks, which stay listed until they are settled. Consecutive tasks form one
     /// run regardless of their outcomes, to keep heartbeats small.
     pub fn add_ended(&mut self, job: JobId, tasks: Range<u64>, attempt: u64, assignment: u64) {
-        let runs = self.ended.entry((job, attempt, assignment)).or_default();
-        debug_assert!(runs.first_within(&tasks).is_none(), "ended runs overlap");
-        self.ended_run_count -= runs.range_count();
-        runs.insert(tasks);
-        self.ended_run_count += runs.range_count();
+        let ranges = self.ended.entry((job, attempt, assignment)).or_default();
+        debug_assert!(ranges.first_within(&tasks).is_none(), "ended runs overlap");
+        self.ended_range_count -= ranges.range_count();
+        ranges.insert(tasks);
+        self.ended_range_count += ranges.range_count();
     }
 
     /// Removes finished tasks whose outcome the masters have acknowledged.
     pub fn settle(&mut self, job: JobId, tasks: &Range<u64>, attempt: u64) {
         let mut emptied = Vec::new();
-        for (&key, runs) in self.ended.range_mut(under_any(job, attempt)) {
-            self.ended_run_count -= runs.range_count();
-            runs.remove(tasks.clone());
-            self.ended_run_count += runs.range_count();
-            if runs.is_empty() {
+        for (&key, ranges) in self.ended.range_mut(under_any(job, attempt)) {
+            self.ended_range_count -= ranges.range_count();
+            ranges.remove(tasks.clone());
+            self.ended_range_count += ranges.range_count();
+            if ranges.is_empty() {
                 emptied.push(key);
             }
         }
@@ -249,18 +256,18 @@ impl TaskInventory {
         let mut left = tasks.end - tasks.start;
         // Thousands of cancellations come in ascending order, so the next one is near the back.
         for at in (0..self.waiting.len()).rev() {
-            let run = &self.waiting[at];
-            let inside = run.tasks.start.max(tasks.start)..run.tasks.end.min(tasks.end);
+            let range = &self.waiting[at];
+            let inside = range.tasks.start.max(tasks.start)..range.tasks.end.min(tasks.end);
             if left == 0 {
                 break;
-            } else if (run.spec.job, run.attempt) == (job, attempt)
+            } else if (range.spec.job, range.attempt) == (job, attempt)
                 && !inside.is_empty()
-                && let Some(run) = self.waiting.remove(at)
+                && let Some(range) = self.waiting.remove(at)
             {
                 for rest in
-                    without(run.tasks.clone(), std::slice::from_ref(&inside)).into_iter().rev()
+                    without(range.tasks.clone(), std::slice::from_ref(&inside)).into_iter().rev()
                 {
-                    self.waiting.insert(at, WaitingRun { tasks: rest, ..run.clone() });
+                    self.waiting.insert(at, WaitingRange { tasks: rest, ..range.clone() });
                 }
                 self.waiting_count -= inside.end - inside.start;
                 left = left.saturating_sub(inside.end - inside.start);
@@ -271,8 +278,8 @@ impl TaskInventory {
         taken
     }
 
-    /// Removes and returns all waiting runs.
-    pub fn recall_all(&mut self) -> Vec<WaitingRun> {
+    /// Removes and returns all waiting ranges.
+    pub fn recall_all(&mut self) -> Vec<WaitingRange> {
         self.waiting_count = 0;
         self.waiting.drain(..).collect()
     }
@@ -315,55 +322,58 @@ impl TaskInventory {
         slots
     }
 
-    /// Returns all held runs. Finished tasks are listed as *done* regardless of their outcome,
+    /// Returns all held ranges. Finished tasks are listed as *done* regardless of their outcome,
     /// which goes to the masters.
     #[must_use]
-    pub fn inventory(&self) -> Vec<TaskRun> {
-        self.listed().map(|(_, run)| run).collect()
+    pub fn inventory(&self) -> Vec<AttemptRange> {
+        self.listed().map(|(_, range)| range).collect()
     }
 
-    /// Returns the inventory for the balancers of an assignment, and the number of runs from other
-    /// assignments. Those runs come last.
+    /// Returns the inventory for the balancers of an assignment, and the number of ranges from other
+    /// assignments. Those ranges come last.
     #[must_use]
-    pub fn inventory_for(&self, assignment: u64) -> (Vec<TaskRun>, u64) {
-        let mut runs = Vec::with_capacity(self.run_count());
+    pub fn inventory_for(&self, assignment: u64) -> (Vec<AttemptRange>, u64) {
+        let mut ranges = Vec::with_capacity(self.range_count());
         let mut foreign = Vec::new();
-        for (of, run) in self.listed() {
-            if of == assignment { runs.push(run) } else { foreign.push(run) }
+        for (of, range) in self.listed() {
+            if of == assignment { ranges.push(range) } else { foreign.push(range) }
         }
         let foreign_count = foreign.len() as u64;
-        runs.append(&mut foreign);
-        (runs, foreign_count)
+        ranges.append(&mut foreign);
+        (ranges, foreign_count)
     }
 
-    /// Returns all held runs, each with the assignment under which it was dispatched.
-    fn listed(&self) -> impl Iterator<Item = (u64, TaskRun)> {
+    /// Returns all held ranges, each with the assignment under which it was dispatched.
+    fn listed(&self) -> impl Iterator<Item = (u64, AttemptRange)> {
         let [queued, running, done] =
             [TaskState::Queued, TaskState::Running, TaskState::Done].map(TaskState::to_wire);
         let waiting = self.waiting.iter().map(move |held| {
-            (held.assignment, task_run(held.spec.job, &held.tasks, held.attempt, queued))
+            (held.assignment, attempt_range(held.spec.job, &held.tasks, held.attempt, queued))
         });
         let started = self.started.values().map(move |held| {
-            (held.assignment, task_run(held.spec.job, &held.tasks, held.attempt, running))
+            (held.assignment, attempt_range(held.spec.job, &held.tasks, held.attempt, running))
         });
-        let ended = self.ended.iter().flat_map(move |(&(job, attempt, assignment), runs)| {
-            runs.iter().map(move |tasks| (assignment, task_run(job, &tasks, attempt, done)))
+        let ended = self.ended.iter().flat_map(move |(&(job, attempt, assignment), ranges)| {
+            ranges.iter().map(move |tasks| (assignment, attempt_range(job, &tasks, attempt, done)))
         });
         waiting.chain(started).chain(ended)
     }
 
     /// Checks the whole state and panics if an invariant is broken.
     pub fn check_invariants(&self) {
-        let waiting: u64 = self.waiting.iter().map(|run| run.tasks.end - run.tasks.start).sum();
+        let waiting: u64 =
+            self.waiting.iter().map(|range| range.tasks.end - range.tasks.start).sum();
         assert_eq!(waiting, self.waiting_count, "the count of waiting tasks");
-        assert!(self.waiting.iter().all(|run| !run.tasks.is_empty()), "an empty run waits");
-        assert!(self.started.values().all(|run| !run.tasks.is_empty()), "a slot without tasks");
+        assert!(self.waiting.iter().all(|range| !range.tasks.is_empty()), "an empty run waits");
+        assert!(self.started.values().all(|range| !range.tasks.is_empty()), "a slot without tasks");
         let ended: usize = self.ended.values().map(RangeSet::range_count).sum();
-        assert_eq!(ended, self.ended_run_count, "the count of ended runs");
+        assert_eq!(ended, self.ended_range_count, "the count of ended runs");
         let mut held: Vec<(JobId, u64, u64, u64)> = self
             .inventory()
             .iter()
-            .map(|run| (run.job_uuid.into(), run.attempt, run.first_task, range_of(run).end))
+            .map(|range| {
+                (range.job_uuid.into(), range.attempt, range.first_task, range_of(range).end)
+            })
             .collect();
         held.sort_unstable();
         for pair in held.windows(2) {

@@ -9,14 +9,14 @@ use node::logic::ranges::{range_of, without};
 use node::logic::refusal::Refusal;
 use proto::ids::Epoch;
 use proto::messages::node::{NodeRegister, NodeRegistered, RingQuery};
-use proto::messages::task::{SegmentCopy, TaskRun, TaskSettled, WorkerStatusReply};
+use proto::messages::task::{AttemptRange, SegmentCopy, TaskSettled, WorkerStatusReply};
 use proto::record::{Envelope, Message, Record, RecordError, encode, set_request_id};
 use proto::status::{Role, TaskState, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
 use super::balancers::Membership;
-use super::inventory::task_run;
+use super::inventory::attempt_range;
 use super::results::Outcome;
 use super::storing::{SegmentKind, UploadResult};
 use super::worker::{Effect, Worker};
@@ -175,7 +175,7 @@ impl Worker {
         &mut self,
         now: Instant,
         reply: &WorkerStatusReply,
-        refused: &[TaskRun],
+        refused: &[AttemptRange],
         network: &mut Vec<NetworkEffect>,
     ) {
         if reply.worker_incarnation != self.setting.incarnation.0 {
@@ -190,32 +190,32 @@ impl Worker {
             self.packing.pause(until);
             self.accounting.pause(until);
         }
-        let mut runs = Vec::new();
-        for run in refused {
-            let verdict = Verdict::from_wire(run.state).unwrap_or(Verdict::Again);
-            runs.push(TaskRun { state: verdict.to_wire(), ..*run });
+        let mut ranges = Vec::new();
+        for range in refused {
+            let verdict = Verdict::from_wire(range.state).unwrap_or(Verdict::Again);
+            ranges.push(AttemptRange { state: verdict.to_wire(), ..*range });
         }
         for outcome in frame.outcomes {
             self.held.settle(outcome.job, &outcome.tasks, outcome.attempt);
             let holes: Vec<Range<u64>> = refused
                 .iter()
-                .filter(|run| {
-                    (run.job_uuid, run.attempt) == (outcome.job.to_wire(), outcome.attempt)
+                .filter(|range| {
+                    (range.job_uuid, range.attempt) == (outcome.job.to_wire(), outcome.attempt)
                 })
                 .map(range_of)
                 .collect();
             let accepted = without(outcome.tasks.clone(), &holes);
             let settled = Verdict::Final.to_wire();
-            let run = |tasks| task_run(outcome.job, tasks, outcome.attempt, settled);
-            runs.extend(accepted.iter().map(run));
+            let range = |tasks| attempt_range(outcome.job, tasks, outcome.attempt, settled);
+            ranges.extend(accepted.iter().map(range));
             self.account(now, outcome, &accepted);
         }
-        if runs.is_empty() {
+        if ranges.is_empty() {
             return;
         }
         let worker_incarnation = self.setting.incarnation.0;
         let message = TaskSettled { worker_incarnation, ..TaskSettled::default() };
-        self.balancers.send_all(&encode(&message, &[bytes_of(&runs)]), network);
+        self.balancers.send_all(&encode(&message, &[bytes_of(&ranges)]), network);
     }
 
     /// Queues the accounting of the accepted tasks for the next segment.

@@ -1,13 +1,13 @@
 //! Queues outcomes for the masters until they are acknowledged.
 //!
-//! Equal outcomes of consecutive tasks are merged into runs. They are sent in numbered status
+//! Equal outcomes of consecutive tasks are merged into ranges. They are sent in numbered status
 //! frames, with one frame in flight at a time.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use proto::ids::{FileId, Incarnation, JobId, RequestId, TaskIndex};
-use proto::messages::task::{TaskRun, WorkerSegment, WorkerStatus};
+use proto::messages::task::{AttemptRange, WorkerSegment, WorkerStatus};
 use proto::record::{Envelope, encode};
 use proto::segment::AccountingEntry;
 use proto::status::{Cause, TaskState};
@@ -19,7 +19,7 @@ const FRAME_BYTES: usize = 60 << 10;
 /// The bytes of undelivered results at which the worker stops accepting tasks.
 ///
 /// This counts unacknowledged outcomes, and outputs and accounting that are not durable. A task
-/// without outputs takes 64 bytes and a run about 100, so a million tasks fit while the masters are
+/// without outputs takes 64 bytes and a range about 100, so a million tasks fit while the masters are
 /// unreachable.
 pub const RESULT_BYTES: usize = 64 << 20;
 
@@ -77,14 +77,14 @@ impl Outcome {
 pub struct StoredSegment {
     pub file: FileId,
     /// The tasks whose entries the segment holds.
-    pub runs: Vec<TaskRun>,
+    pub ranges: Vec<AttemptRange>,
     /// The segment's lowest stamp; 0 until it is durable.
     pub stored_round: u64,
 }
 
 impl StoredSegment {
     fn bytes(&self) -> usize {
-        size_of::<WorkerSegment>() + self.runs.len() * size_of::<TaskRun>()
+        size_of::<WorkerSegment>() + self.ranges.len() * size_of::<AttemptRange>()
     }
 }
 
@@ -260,7 +260,7 @@ impl StatusFrame {
                     stored_round: segment.stored_round,
                     ..WorkerSegment::default()
                 };
-                encode(&message, &[bytes_of(&segment.runs)])
+                encode(&message, &[bytes_of(&segment.ranges)])
             });
         outcomes.chain(segments).collect()
     }
@@ -288,17 +288,17 @@ mod tests {
     }
 
     #[test]
-    fn equal_outcomes_of_consecutive_tasks_are_one_run() {
+    fn equal_outcomes_of_consecutive_tasks_are_one_range() {
         let mut results = Results::default();
         for task in 0..10 {
             results.add(outcome(task..task + 1, i32::from(task == 5)));
             results.check_invariants();
         }
         let frame = results.next_frame().expect("something waits").clone();
-        let runs: Vec<_> = frame.outcomes.iter().map(|run| run.tasks.clone()).collect();
-        assert_eq!(runs, [0..5, 5..6, 6..10]);
+        let ranges: Vec<_> = frame.outcomes.iter().map(|range| range.tasks.clone()).collect();
+        assert_eq!(ranges, [0..5, 5..6, 6..10]);
         assert_eq!(frame.records(Incarnation(1), RequestId(1)).len(), 3);
-        let entries = frame.outcomes.iter().flat_map(|run| &run.entries);
+        let entries = frame.outcomes.iter().flat_map(|range| &range.entries);
         assert!(entries.map(|entry| entry.task_index).eq(0..10));
     }
 
@@ -339,10 +339,10 @@ mod tests {
             results.add(outcome(2 * task..2 * task + 1, 0));
         }
         for file in 1..40 {
-            let run = TaskRun { task_count: 1, ..TaskRun::default() };
+            let range = AttemptRange { task_count: 1, ..AttemptRange::default() };
             let file = FileId(file);
-            let runs = vec![run; 700];
-            results.add_segment(StoredSegment { file, runs, stored_round: 1 });
+            let ranges = vec![range; 700];
+            results.add_segment(StoredSegment { file, ranges, stored_round: 1 });
         }
         let mut outcomes = 0;
         let mut segments = 0;

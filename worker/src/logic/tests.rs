@@ -21,7 +21,7 @@ use proto::ids::{ClusterId, Epoch, FileId, Incarnation, JobId, NodeId, RequestId
 use proto::messages::node::{NodeRegister, NodeRegistered, RingReply};
 use proto::messages::session::ErrorReply;
 use proto::messages::task::{
-    TaskFree, TaskRecall, TaskReturned, TaskRun, TaskSettled, WorkerHeartbeat,
+    AttemptRange, TaskFree, TaskRecall, TaskReturned, TaskSettled, WorkerHeartbeat,
     WorkerHeartbeatReply, WorkerRequest, WorkerStatus, WorkerStatusReply,
 };
 use proto::record::{Message, Records, encode};
@@ -33,12 +33,12 @@ use proto::wire::{bytes_of, items_of};
 use self::fixture::{
     ASSIGNMENT, AUXILIARY, Dispatch, EPOCH, Fixture, JOB, PRIMARY, dispatch, end_of, heartbeats,
 };
-use super::inventory::{WaitingRun, task_run};
+use super::inventory::{WaitingRange, attempt_range};
 use super::job::JobSpec;
 use super::packing::OUTPUT_BYTES;
 use super::reports::FRAME_PAUSE;
 use super::results::RESULT_BYTES;
-use super::worker::{HELD_RUNS, MASTER_LINK, STOP_TIMEOUT};
+use super::worker::{HELD_RANGES, MASTER_LINK, STOP_TIMEOUT};
 use super::*;
 
 #[test]
@@ -59,8 +59,9 @@ fn a_worker_registers_joins_and_sends_both_balancers_its_inventory() {
     let beat = heartbeats(&records)[0];
     assert_eq!(({ beat.deal_echo }, { beat.free_slot_count }), (1, 0));
     let record = Records::of(&records[0]).next().unwrap().unwrap();
-    let [runs] = record.parts::<1>().unwrap();
-    let held: u64 = items_of::<TaskRun>(runs).unwrap().iter().map(|run| run.task_count).sum();
+    let [ranges] = record.parts::<1>().unwrap();
+    let held: u64 =
+        items_of::<AttemptRange>(ranges).unwrap().iter().map(|range| range.task_count).sum();
     assert_eq!(held, 5);
 }
 
@@ -98,7 +99,7 @@ fn an_older_epoch_is_refused_once_a_newer_one_was_seen() {
     let refusal =
         Refusal::from_record(&Records::of(&refusals[0]).next().unwrap().unwrap()).unwrap();
     assert_eq!(refusal.code, ErrorCode::OldEpoch);
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(0..5, EPOCH << 32 | 1, 0)]);
+    assert_eq!(fixture.ranges::<TaskReturned>(PRIMARY), [(0..5, EPOCH << 32 | 1, 0)]);
     fixture.hear(AUXILIARY, &Dispatch { epoch: EPOCH + 1, ..dispatch(0..5) }.record());
     assert_eq!(fixture.started().len(), 2);
 }
@@ -112,7 +113,7 @@ fn a_dispatch_for_another_incarnation_or_assignment_is_returned() {
         &Dispatch { assignment: ASSIGNMENT - 1, epoch: 99, ..dispatch(5..6) }.record(),
     );
     let returned: Vec<_> =
-        fixture.runs::<TaskReturned>(PRIMARY).into_iter().map(|(tasks, ..)| tasks).collect();
+        fixture.ranges::<TaskReturned>(PRIMARY).into_iter().map(|(tasks, ..)| tasks).collect();
     assert_eq!(returned, [0..5, 5..6]);
     assert_eq!(
         fixture.worker.membership.epoch,
@@ -134,10 +135,14 @@ fn invalid_dispatches_are_refused_and_duplicates_are_returned() {
         assert_eq!(fixture.sent::<ErrorReply>(PRIMARY).len(), 1);
     }
     fixture.hear(PRIMARY, &Dispatch { cpu_milli: 3_000, ..dispatch(0..1) }.record());
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY).len(), 1, "it needs more CPUs than there are");
+    assert_eq!(
+        fixture.ranges::<TaskReturned>(PRIMARY).len(),
+        1,
+        "it needs more CPUs than there are"
+    );
     fixture.hear(PRIMARY, &dispatch(0..5).record());
     fixture.hear(PRIMARY, &dispatch(4..9).record());
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY).len(), 1);
+    assert_eq!(fixture.ranges::<TaskReturned>(PRIMARY).len(), 1);
 }
 
 #[test]
@@ -149,11 +154,11 @@ fn a_job_that_cannot_be_decoded_fails_and_is_reported() {
     record[length - 8..].fill(0xff);
     fixture.hear(PRIMARY, &record);
     assert_eq!(fixture.frame(), (1, vec![(3..9, TaskState::Failed.to_wire())]));
-    assert_eq!(fixture.runs::<TaskFree>(PRIMARY).len(), 1);
+    assert_eq!(fixture.ranges::<TaskFree>(PRIMARY).len(), 1);
     fixture.acknowledge(1, &[]);
-    let settled = fixture.runs::<TaskSettled>(PRIMARY);
+    let settled = fixture.ranges::<TaskSettled>(PRIMARY);
     assert_eq!(settled, [(3..9, EPOCH << 32 | 1, Verdict::Final.to_wire())]);
-    assert_eq!(fixture.worker.held.run_count(), 0);
+    assert_eq!(fixture.worker.held.range_count(), 0);
 }
 
 #[test]
@@ -161,13 +166,13 @@ fn only_unstarted_tasks_are_recalled() {
     let mut fixture = Fixture::registered();
     fixture.hear(PRIMARY, &dispatch(0..10).record());
     assert_eq!(fixture.started(), [(0, 0..1), (1, 1..2)]);
-    let all = task_run(JOB, &(0..10), EPOCH << 32 | 1, 0);
+    let all = attempt_range(JOB, &(0..10), EPOCH << 32 | 1, 0);
     let recall =
         |epoch| encode(&TaskRecall { epoch, ..TaskRecall::default() }, &[bytes_of(&[all])]);
     fixture.hear(PRIMARY, &recall(EPOCH - 1));
-    assert!(fixture.runs::<TaskReturned>(PRIMARY).is_empty(), "of an older epoch");
+    assert!(fixture.ranges::<TaskReturned>(PRIMARY).is_empty(), "of an older epoch");
     fixture.hear(PRIMARY, &recall(EPOCH));
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(2..10, EPOCH << 32 | 1, 0)]);
+    assert_eq!(fixture.ranges::<TaskReturned>(PRIMARY), [(2..10, EPOCH << 32 | 1, 0)]);
     assert_eq!(fixture.worker.held.waiting_count(), 0);
 }
 
@@ -176,7 +181,8 @@ fn a_kill_order_drops_waiting_tasks_and_cancels_running_ones() {
     let mut fixture = Fixture::registered();
     fixture.hear(PRIMARY, &dispatch(0..10).record());
     fixture.started();
-    let order = |tasks: Range<u64>| task_run(JOB, &tasks, EPOCH << 32 | 1, Order::Kill.to_wire());
+    let order =
+        |tasks: Range<u64>| attempt_range(JOB, &tasks, EPOCH << 32 | 1, Order::Kill.to_wire());
     fixture.heartbeat_reply(PRIMARY, EPOCH, 1, &[order(1..5)]);
     assert_eq!(fixture.cancelled(), [1]);
     fixture.heartbeat_reply(PRIMARY, EPOCH, 1, &[order(1..5)]);
@@ -193,7 +199,7 @@ fn a_kill_order_from_an_old_epoch_is_ignored() {
     fixture.heartbeat_reply(AUXILIARY, EPOCH + 1, 0, &[]);
     fixture.hear(AUXILIARY, &Dispatch { epoch: EPOCH + 1, ..dispatch(0..10) }.record());
     fixture.started();
-    let order = task_run(JOB, &(0..10), EPOCH << 32 | 1, Order::Kill.to_wire());
+    let order = attempt_range(JOB, &(0..10), EPOCH << 32 | 1, Order::Kill.to_wire());
     for epoch in [EPOCH, 0] {
         fixture.heartbeat_reply(PRIMARY, epoch, 1, &[order]);
         assert!(fixture.cancelled().is_empty(), "epoch {epoch} is over");
@@ -219,7 +225,7 @@ fn two_pieces() -> Fixture {
 #[test]
 fn a_cancelled_slot_requeues_the_tasks_that_were_not_killed() {
     let mut fixture = two_pieces();
-    let order = task_run(JOB, &(110..115), 9, Order::Kill.to_wire());
+    let order = attempt_range(JOB, &(110..115), 9, Order::Kill.to_wire());
     fixture.heartbeat_reply(PRIMARY, EPOCH, 1, &[order]);
     fixture.end(0, 5, TaskState::Done);
     fixture.handle(Event::Ended { ends: Vec::new(), given_up: vec![0] });
@@ -233,14 +239,14 @@ fn the_parts_of_a_batch_around_a_cancelled_task_go_back_to_the_balancers() {
     let mut fixture = Fixture::registered();
     fixture.hear(PRIMARY, &Dispatch { attempt: 9, batch_size: 10, ..dispatch(0..30) }.record());
     assert_eq!(fixture.started(), [(0, 0..10), (1, 10..20)]);
-    let kill = |task| [task_run(JOB, &(task..task + 1), 9, Order::Kill.to_wire())];
+    let kill = |task| [attempt_range(JOB, &(task..task + 1), 9, Order::Kill.to_wire())];
 
     fixture.heartbeat_reply(PRIMARY, EPOCH, 1, &kill(25));
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(20..25, 9, 0), (26..30, 9, 0)]);
+    assert_eq!(fixture.ranges::<TaskReturned>(PRIMARY), [(20..25, 9, 0), (26..30, 9, 0)]);
 
     fixture.heartbeat_reply(PRIMARY, EPOCH, 1, &kill(5));
     fixture.handle(Event::Ended { ends: Vec::new(), given_up: vec![0] });
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(0..5, 9, 0), (6..10, 9, 0)]);
+    assert_eq!(fixture.ranges::<TaskReturned>(PRIMARY), [(0..5, 9, 0), (6..10, 9, 0)]);
     assert_eq!(fixture.started(), []);
 }
 
@@ -256,20 +262,20 @@ fn tasks_after_a_long_one_move_to_another_slot_or_are_returned() {
     assert_eq!(fixture.started(), [(1, 103..120)]);
     let recall = TaskRecall { epoch: EPOCH, ..TaskRecall::default() };
     fixture.handle(Event::TakenBack { slot: 1, tasks: 104..120 });
-    fixture.hear(PRIMARY, &encode(&recall, &[bytes_of(&[task_run(JOB, &(110..120), 9, 0)])]));
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(110..120, 9, 0)]);
+    fixture.hear(PRIMARY, &encode(&recall, &[bytes_of(&[attempt_range(JOB, &(110..120), 9, 0)])]));
+    assert_eq!(fixture.ranges::<TaskReturned>(PRIMARY), [(110..120, 9, 0)]);
     // Tasks that are not in the slot's current piece are ignored.
     fixture.handle(Event::TakenBack { slot: 1, tasks: 200..210 });
     fixture.end(1, 1, TaskState::Done);
     assert_eq!(fixture.started(), [(1, 104..110)]);
     fixture.handle(Event::Stop);
-    fixture.runs::<TaskReturned>(PRIMARY);
+    fixture.ranges::<TaskReturned>(PRIMARY);
     fixture.handle(Event::TakenBack { slot: 1, tasks: 105..110 });
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(105..110, 9, 0)], "it stops");
+    assert_eq!(fixture.ranges::<TaskReturned>(PRIMARY), [(105..110, 9, 0)], "it stops");
 }
 
 #[test]
-fn runs_are_split_by_outcome_and_one_frame_is_in_flight() {
+fn ranges_are_split_by_outcome_and_one_frame_is_in_flight() {
     let mut fixture = Fixture::registered();
     fixture.hear(PRIMARY, &dispatch(0..2).record());
     fixture.end(0, 1, TaskState::Done);
@@ -282,12 +288,12 @@ fn runs_are_split_by_outcome_and_one_frame_is_in_flight() {
     fixture.end(1, 16, TaskState::Done);
     assert_eq!(fixture.frame(), (0, vec![]), "nothing while one is under way");
     let freed: u64 =
-        fixture.runs::<TaskFree>(PRIMARY).iter().map(|(tasks, ..)| tasks.end - tasks.start).sum();
+        fixture.ranges::<TaskFree>(PRIMARY).iter().map(|(tasks, ..)| tasks.end - tasks.start).sum();
     assert_eq!(freed, 42, "the slots are free before the masters know");
     fixture.acknowledge(1, &[]);
     let [done, failed] = [TaskState::Done, TaskState::Failed].map(TaskState::to_wire);
-    let runs = vec![(1..2, done), (100..123, done), (123..124, failed), (124..140, done)];
-    assert_eq!(fixture.frame(), (2, runs));
+    let ranges = vec![(1..2, done), (100..123, done), (123..124, failed), (124..140, done)];
+    assert_eq!(fixture.frame(), (2, ranges));
 }
 
 #[test]
@@ -295,7 +301,7 @@ fn a_frame_is_resent_to_the_next_master_with_the_same_number() {
     let mut fixture = Fixture::registered();
     fixture.hear(PRIMARY, &dispatch(0..1).record());
     fixture.end(0, 1, TaskState::Done);
-    let (number, runs) = fixture.frame();
+    let (number, ranges) = fixture.frame();
     fixture.pass(Duration::from_millis(800));
     let opened: Vec<String> = fixture
         .effects
@@ -310,12 +316,12 @@ fn a_frame_is_resent_to_the_next_master_with_the_same_number() {
     assert_eq!(opened.len(), 2, "{opened:?}");
     assert_ne!(opened[0], opened[1]);
     fixture.connect(MASTER_LINK, "m1,m2");
-    assert_eq!(fixture.frame(), (number, runs));
+    assert_eq!(fixture.frame(), (number, ranges));
     fixture.acknowledge(number + 5, &[]);
-    assert!(fixture.runs::<TaskSettled>(PRIMARY).is_empty(), "of no frame that was sent");
+    assert!(fixture.ranges::<TaskSettled>(PRIMARY).is_empty(), "of no frame that was sent");
     fixture.acknowledge(number, &[]);
-    assert_eq!(fixture.runs::<TaskSettled>(PRIMARY).len(), 1);
-    assert_eq!(fixture.worker.held.run_count(), 0);
+    assert_eq!(fixture.ranges::<TaskSettled>(PRIMARY).len(), 1);
+    assert_eq!(fixture.worker.held.range_count(), 0);
 }
 
 #[test]
@@ -343,7 +349,7 @@ fn a_worker_waits_for_a_busy_master_and_follows_a_redirect() {
     let mut fixture = Fixture::registered();
     fixture.hear(PRIMARY, &dispatch(0..1).record());
     fixture.end(0, 1, TaskState::Done);
-    let (number, runs) = fixture.frame();
+    let (number, ranges) = fixture.frame();
     let mut refusal = Refusal::new(ErrorCode::Busy, WorkerStatus::TYPE, "too much at a time");
     refusal.retry_after = Duration::from_millis(300);
     fixture.effects.clear();
@@ -351,7 +357,7 @@ fn a_worker_waits_for_a_busy_master_and_follows_a_redirect() {
     fixture.pass(Duration::from_millis(299));
     assert_eq!(fixture.frame().0, 0);
     fixture.pass(Duration::from_millis(1));
-    assert_eq!(fixture.frame(), (number, runs), "on the same link");
+    assert_eq!(fixture.frame(), (number, ranges), "on the same link");
     let mut refusal = Refusal::new(ErrorCode::NotLeader, WorkerStatus::TYPE, "ask the leader");
     refusal.instead = "m2".into();
     fixture.hear(MASTER_LINK, &refusal.to_record(RequestId(1)));
@@ -372,12 +378,12 @@ fn verdicts_reach_the_balancer_before_the_next_inventory() {
     let (number, _) = fixture.frame();
     fixture.acknowledge(number, &[]);
     fixture.pass(FRAME_PAUSE);
-    let (number, runs) = fixture.frame();
-    assert_eq!(runs, [(10..20, TaskState::Failed.to_wire())]);
-    fixture.runs::<TaskSettled>(PRIMARY);
+    let (number, ranges) = fixture.frame();
+    assert_eq!(ranges, [(10..20, TaskState::Failed.to_wire())]);
+    fixture.ranges::<TaskSettled>(PRIMARY);
     fixture.effects.clear();
     fixture.worker.balancers.flush_at_once(fixture.now);
-    fixture.acknowledge(number, &[task_run(JOB, &(12..15), 9, Verdict::Again.to_wire())]);
+    fixture.acknowledge(number, &[attempt_range(JOB, &(12..15), 9, Verdict::Again.to_wire())]);
     let to_primary = |effect: &Effect| match effect {
         Effect::Network(NetworkEffect::Send { to: Peer::Link(PRIMARY), record }) => Some(record[0]),
         _ => None,
@@ -385,8 +391,8 @@ fn verdicts_reach_the_balancer_before_the_next_inventory() {
     let order: Vec<u8> = fixture.effects.iter().filter_map(to_primary).collect();
     assert_eq!(order, [TaskSettled::TYPE, WorkerHeartbeat::TYPE]);
     let [settled, again] = [Verdict::Final, Verdict::Again].map(Verdict::to_wire);
-    let runs = fixture.runs::<TaskSettled>(PRIMARY);
-    assert_eq!(runs, [(12..15, 9, again), (10..12, 9, settled), (15..20, 9, settled)]);
+    let ranges = fixture.ranges::<TaskSettled>(PRIMARY);
+    assert_eq!(ranges, [(12..15, 9, again), (10..12, 9, settled), (15..20, 9, settled)]);
     // Tasks that will be dispatched again get their accounting from the next attempt.
     let mut entries = Vec::new();
     fixture.now += Duration::from_secs(2);
@@ -406,16 +412,16 @@ fn at_the_result_limit_a_worker_refuses_tasks_and_reports_it() {
     fixture.tick();
     assert_eq!(heartbeats(&fixture.sent::<WorkerHeartbeat>(PRIMARY))[0].refusing, 1);
     fixture.hear(PRIMARY, &dispatch(0..5).record());
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(0..5, EPOCH << 32 | 1, 0)]);
+    assert_eq!(fixture.ranges::<TaskReturned>(PRIMARY), [(0..5, EPOCH << 32 | 1, 0)]);
     // Accounting that is not stored counts like outcomes that are not acknowledged.
     fixture.acknowledge(1, &[]);
     fixture.hear(PRIMARY, &dispatch(0..5).record());
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY).len(), 1);
+    assert_eq!(fixture.ranges::<TaskReturned>(PRIMARY).len(), 1);
     assert!(fixture.worker.explain().contains("not acknowledged"));
 }
 
 #[test]
-fn a_worker_holds_no_more_runs_than_a_heartbeat_lists() {
+fn a_worker_holds_no_more_ranges_than_a_heartbeat_lists() {
     let mut fixture = Fixture::registered();
     let description = JobDescription::new(Runtime::Noop(Noop::default()));
     let spec = Arc::new(JobSpec {
@@ -428,26 +434,26 @@ fn a_worker_holds_no_more_runs_than_a_heartbeat_lists() {
         input_files: Vec::new(),
         description,
     });
-    for run in 0..HELD_RUNS as u64 + 1 {
-        let run = WaitingRun {
+    for range in 0..HELD_RANGES as u64 + 1 {
+        let range = WaitingRange {
             spec: spec.clone(),
-            tasks: 2 * run..2 * run + 1,
+            tasks: 2 * range..2 * range + 1,
             attempt: 1,
             assignment: 1,
         };
-        fixture.worker.held.wait(run);
+        fixture.worker.held.wait(range);
     }
     fixture.tick();
     assert_eq!(fixture.started().len(), 2);
     fixture.hear(PRIMARY, &dispatch(0..5).record());
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY).len(), 1);
+    assert_eq!(fixture.ranges::<TaskReturned>(PRIMARY).len(), 1);
     fixture.end(0, 1, TaskState::Done);
     fixture.acknowledge(1, &[]);
     fixture.end(1, 1, TaskState::Done);
     fixture.pass(FRAME_PAUSE);
     fixture.acknowledge(2, &[]);
     fixture.hear(PRIMARY, &dispatch(0..5).record());
-    assert!(fixture.runs::<TaskReturned>(PRIMARY).is_empty());
+    assert!(fixture.ranges::<TaskReturned>(PRIMARY).is_empty());
 }
 
 #[test]
@@ -456,15 +462,16 @@ fn a_stopping_worker_returns_waiting_tasks_and_exits_after_delivery() {
     fixture.hear(PRIMARY, &dispatch(0..10).record());
     fixture.sent::<WorkerHeartbeat>(PRIMARY);
     fixture.handle(Event::Stop);
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(2..10, EPOCH << 32 | 1, 0)]);
+    assert_eq!(fixture.ranges::<TaskReturned>(PRIMARY), [(2..10, EPOCH << 32 | 1, 0)]);
     assert_eq!(fixture.cancelled(), [0, 1]);
     assert_eq!(heartbeats(&fixture.sent::<WorkerHeartbeat>(PRIMARY))[0].refusing, 2);
     fixture.end(0, 1, TaskState::Lost);
     fixture.end(1, 1, TaskState::Lost);
     fixture.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(20..21) }.record());
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(20..21, 9, 0)]);
+    assert_eq!(fixture.ranges::<TaskReturned>(PRIMARY), [(20..21, 9, 0)]);
     assert!(!fixture.worker.is_finished(fixture.now));
-    fixture.acknowledge(1, &[task_run(JOB, &(0..1), EPOCH << 32 | 1, Verdict::Again.to_wire())]);
+    fixture
+        .acknowledge(1, &[attempt_range(JOB, &(0..1), EPOCH << 32 | 1, Verdict::Again.to_wire())]);
     fixture.acknowledge(2, &[]);
     assert!(fixture.worker.is_finished(fixture.now));
     let mut fixture = Fixture::registered();
@@ -561,7 +568,7 @@ fn live(steps: Vec<Step>) {
             Step::Acknowledge { refused } => {
                 let Some(frame) = fixture.worker.results.under_way() else { continue };
                 let number = frame.number;
-                let refused: Vec<TaskRun> = frame
+                let refused: Vec<AttemptRange> = frame
                     .outcomes
                     .iter()
                     .map(|outcome| {
@@ -570,7 +577,7 @@ fn live(steps: Vec<Step>) {
                         (tasks, outcome.attempt)
                     })
                     .filter(|(tasks, _)| !tasks.is_empty())
-                    .map(|(tasks, attempt)| task_run(JOB, &tasks, attempt, 1))
+                    .map(|(tasks, attempt)| attempt_range(JOB, &tasks, attempt, 1))
                     .collect();
                 let ended = frame
                     .outcomes
@@ -580,18 +587,18 @@ fn live(steps: Vec<Step>) {
                 fixture.acknowledge(number, &refused);
             }
             Step::Recall { tasks } => {
-                let run = task_run(JOB, &tasks, attempt, 0);
+                let range = attempt_range(JOB, &tasks, attempt, 0);
                 let recall = TaskRecall { epoch: EPOCH, ..TaskRecall::default() };
-                fixture.hear(PRIMARY, &encode(&recall, &[bytes_of(&[run])]));
+                fixture.hear(PRIMARY, &encode(&recall, &[bytes_of(&[range])]));
             }
             Step::Kill { tasks } => {
-                let run = task_run(JOB, &tasks, attempt, Order::Kill.to_wire());
+                let range = attempt_range(JOB, &tasks, attempt, Order::Kill.to_wire());
                 let waiting = fixture.worker.held.inventory();
                 let waiting =
                     waiting.iter().filter(|held| held.state == 0 && { held.attempt } == attempt);
                 let killed = waiting.flat_map(range_of).filter(|task| tasks.contains(task));
                 known.gone.extend(killed.map(|task| (task, attempt)));
-                fixture.heartbeat_reply(PRIMARY, EPOCH, 0, &[run]);
+                fixture.heartbeat_reply(PRIMARY, EPOCH, 0, &[range]);
                 // Killed tasks that a slot gives up later are gone too.
                 let busy = known.busy.values().filter(|(_, of)| *of == attempt);
                 let killed =
@@ -612,7 +619,7 @@ fn live(steps: Vec<Step>) {
                 assert!(before.is_none(), "slot {slot} is booked twice");
             }
         }
-        for (tasks, attempt, _) in fixture.runs::<TaskReturned>(PRIMARY) {
+        for (tasks, attempt, _) in fixture.ranges::<TaskReturned>(PRIMARY) {
             known.gone.extend(tasks.map(|task| (task, attempt)));
         }
         fixture.effects.clear();
@@ -621,7 +628,7 @@ fn live(steps: Vec<Step>) {
             .held
             .inventory()
             .iter()
-            .flat_map(|run| range_of(run).map(|task| (task, run.attempt)))
+            .flat_map(|range| range_of(range).map(|task| (task, range.attempt)))
             .collect();
         for task in known.dispatched.difference(&known.gone) {
             assert!(
@@ -642,8 +649,8 @@ proptest! {
 #[test]
 fn completions_are_batched_only_while_enough_tasks_wait() {
     let freed = |fixture: &mut Fixture| -> u64 {
-        let runs = fixture.runs::<TaskFree>(PRIMARY);
-        runs.into_iter().map(|(tasks, ..)| tasks.end - tasks.start).sum()
+        let ranges = fixture.ranges::<TaskFree>(PRIMARY);
+        ranges.into_iter().map(|(tasks, ..)| tasks.end - tasks.start).sum()
     };
     let mut fixture = Fixture::registered();
     fixture.hear(PRIMARY, &dispatch(0..20).record());

@@ -12,7 +12,7 @@ use proto::ids::{ClusterId, Epoch, Incarnation, JobId, MachineId, NodeId, Reques
 use proto::messages::node::{NodeRegistered, RingReply};
 use proto::messages::session::ErrorReply;
 use proto::messages::task::{
-    TaskRecall, TaskRun, WorkerHeartbeatReply, WorkerRequest, WorkerStatusReply,
+    AttemptRange, TaskRecall, WorkerHeartbeatReply, WorkerRequest, WorkerStatusReply,
 };
 use proto::record::{Message, Record, RecordError};
 use proto::segment::Output;
@@ -38,8 +38,8 @@ pub(super) const MASTER_LINK: Link = Link(0);
 pub(super) const FULL_DISK: &str =
     "the disk of its data folder is full or read-only: it begins no tasks";
 
-/// The maximum number of runs that a worker holds. It keeps a heartbeat below a megabyte.
-pub(super) const HELD_RUNS: usize = 20_000;
+/// The maximum number of ranges that a worker holds. It keeps a heartbeat below a megabyte.
+pub(super) const HELD_RANGES: usize = 20_000;
 
 /// The maximum number of jobs whose averages are kept.
 pub(super) const MEANS: usize = 20_000;
@@ -237,7 +237,7 @@ pub(super) struct TaskAverages {
 pub(super) struct Freed {
     /// Their total run time in microseconds.
     pub(super) busy_us: u64,
-    pub(super) runs: Vec<TaskRun>,
+    pub(super) ranges: Vec<AttemptRange>,
     /// True if the worker could not start one of them.
     pub(super) cannot_start: bool,
 }
@@ -344,7 +344,7 @@ impl Worker {
 
     /// Handles one event and appends the resulting effects.
     ///
-    /// A balancer gets completions first, then settled runs, then the inventory. That way no
+    /// A balancer gets completions first, then settled ranges, then the inventory. That way no
     /// message shows an older state than the one before it.
     pub fn handle(&mut self, now: Instant, event: Event<'_>, effects: &mut Vec<Effect>) {
         let mut network = Vec::new();
@@ -400,7 +400,7 @@ impl Worker {
         self.start_tasks(effects);
         let next =
             if self.free_slot_count() > 0 && !self.is_full() { self.held.next() } else { None };
-        if next.is_some_and(|run| self.capacity.needs_lenders_resource(&run.spec.description)) {
+        if next.is_some_and(|range| self.capacity.needs_lenders_resource(&range.spec.description)) {
             // The tasks that the lender waits for must not queue behind this one.
             self.return_waiting(&mut network);
         }
@@ -553,10 +553,10 @@ impl Worker {
         match self.held.next() {
             None => "it has no more tasks".into(),
             Some(_) if self.free_slot_count() == 0 => "all slots are busy".into(),
-            Some(run) => {
+            Some(range) => {
                 format!(
                     "the next task, of job {}, waits for CPUs, memory or resources",
-                    run.spec.job
+                    range.spec.job
                 )
             }
         }
@@ -656,8 +656,8 @@ impl Worker {
                 self.on_registered(now, &registered, balancers, network);
             }
             WorkerStatusReply::TYPE => {
-                let (reply, [runs]) = record.open::<WorkerStatusReply, 1>()?;
-                self.on_acknowledged(now, &reply, items_of(runs).unwrap_or_default(), network);
+                let (reply, [ranges]) = record.open::<WorkerStatusReply, 1>()?;
+                self.on_acknowledged(now, &reply, items_of(ranges).unwrap_or_default(), network);
                 effects.push(Effect::ReleaseOutputs);
             }
             RingReply::TYPE => self.storing.ring_answered(now, read_ring(record).ok(), network),
@@ -678,7 +678,7 @@ impl Worker {
         match record.message_type() {
             WorkerRequest::TYPE => self.on_dispatch(now, link, record, effects, network)?,
             WorkerHeartbeatReply::TYPE => {
-                let (reply, [runs]) = record.open::<WorkerHeartbeatReply, 1>()?;
+                let (reply, [ranges]) = record.open::<WorkerHeartbeatReply, 1>()?;
                 self.balancers.answered(now, link, &reply);
                 let membership = self.balancers.former(link).unwrap_or(&mut self.membership);
                 if reply.assignment != membership.assignment {
@@ -689,7 +689,7 @@ impl Worker {
                 membership.epoch = membership.epoch.max(Epoch(reply.epoch));
                 if Epoch(reply.epoch) == membership.epoch {
                     // Ignore orders from a balancer that was replaced or holds no lease.
-                    self.obey(now, items_of(runs).unwrap_or_default(), effects, network);
+                    self.obey(now, items_of(ranges).unwrap_or_default(), effects, network);
                 }
                 if is_news {
                     // The next inventory is the barrier: after it, older epochs are refused.
@@ -697,10 +697,10 @@ impl Worker {
                 }
             }
             TaskRecall::TYPE => {
-                let (recall, [runs]) = record.open::<TaskRecall, 1>()?;
+                let (recall, [ranges]) = record.open::<TaskRecall, 1>()?;
                 let membership = self.balancers.former(link).unwrap_or(&mut self.membership);
                 if Epoch(recall.epoch) >= membership.epoch {
-                    self.give_back(link, items_of(runs).unwrap_or_default(), network);
+                    self.give_back(link, items_of(ranges).unwrap_or_default(), network);
                 }
             }
             _ => {}
@@ -713,7 +713,7 @@ impl Worker {
         self.is_leaving()
             || self.is_full()
             || self.result_bytes() >= RESULT_BYTES
-            || self.held.run_count() >= HELD_RUNS
+            || self.held.range_count() >= HELD_RANGES
     }
 
     /// Returns true if the worker is stopping or drained.

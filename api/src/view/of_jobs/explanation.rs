@@ -141,8 +141,8 @@ impl Job {
         let status = JobStatus::of_whole(&whole);
         let is_running = found.told.iter().any(|it| it.reason == wire::Reason::Running);
         let state = match &found.task {
-            Some(run) if run.state == wire::TaskState::Queued && is_running => "running",
-            Some(run) => run.state.name(),
+            Some(range) if range.state == wire::TaskState::Queued && is_running => "running",
+            Some(range) => range.state.name(),
             None if !status.state.is_final() && !status.held && is_running => "running",
             None => status.label(),
         };

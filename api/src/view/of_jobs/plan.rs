@@ -337,13 +337,13 @@ fn inputs(
         .collect()
 }
 
-/// Formats runs of positions as `--array` takes them.
-fn numbers(runs: &[std::ops::Range<u64>], base: u64) -> String {
-    let run = |run: &std::ops::Range<u64>| match run.end - run.start {
-        1 => (base + run.start).to_string(),
-        _ => format!("{}-{}", base + run.start, base + (run.end - 1)),
+/// Formats ranges of positions as `--array` takes them.
+fn numbers(ranges: &[std::ops::Range<u64>], base: u64) -> String {
+    let range = |range: &std::ops::Range<u64>| match range.end - range.start {
+        1 => (base + range.start).to_string(),
+        _ => format!("{}-{}", base + range.start, base + (range.end - 1)),
     };
-    runs.iter().map(run).collect::<Vec<_>>().join(",")
+    ranges.iter().map(range).collect::<Vec<_>>().join(",")
 }
 
 fn lossy(bytes: &[u8]) -> String {

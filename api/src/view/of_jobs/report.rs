@@ -172,9 +172,9 @@ impl Scan {
         let mut unread = RoaringBitmap::new();
         stripes.iter().for_each(|stripe| _ = unread.insert_range(tasks_of(*stripe)));
         let mut unread = (unread - &self.counted).into_iter();
-        let runs = std::iter::from_fn(|| unread.next_range());
-        let runs = runs.map(|it| u64::from(*it.start())..u64::from(*it.end()) + 1);
-        let mut sections = job.client().sections_in(&self.whole, &Vec::from_iter(runs));
+        let ranges = std::iter::from_fn(|| unread.next_range());
+        let ranges = ranges.map(|it| u64::from(*it.start())..u64::from(*it.end()) + 1);
+        let mut sections = job.client().sections_in(&self.whole, &Vec::from_iter(ranges));
         let mut byte_count = 0;
         let before = self.counted.len();
         while !stripes.is_empty()
@@ -319,10 +319,10 @@ impl Scan {
     fn bars(&self, status: &JobStatus) -> Result<Vec<(NodeId, Bar)>> {
         let Some(entries) = &self.entries else { return Ok(Vec::new()) };
         let mut failed = BTreeSet::new();
-        for run in Outcomes::of_whole(self.job.client(), &self.whole, 0..status.tasks) {
-            let run = run?;
-            if run.state == TaskState::Failed {
-                failed.extend(run.tasks);
+        for range in Outcomes::of_whole(self.job.client(), &self.whole, 0..status.tasks) {
+            let range = range?;
+            if range.state == TaskState::Failed {
+                failed.extend(range.tasks);
             }
         }
         let bar = |it: &AccountingEntry| {

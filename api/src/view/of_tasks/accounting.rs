@@ -110,9 +110,9 @@ impl Job {
         let [mut wall, mut cpu, mut memory] = [(); 3].map(|()| Histogram::default());
         for entry in entries {
             let entry = entry.map_err(Error::from)?;
-            let run = outcomes.of(entry.task_index)?;
+            let range = outcomes.of(entry.task_index)?;
             let node = NodeId::from(entry.node_uuid);
-            if TaskState::of(run.state) == TaskState::Queued {
+            if TaskState::of(range.state) == TaskState::Queued {
                 // It has ended after the outcomes were read.
                 continue;
             } else if entry.attempt == REUSED_ATTEMPT {
@@ -123,9 +123,9 @@ impl Job {
             memory.add(entry.peak_memory_bytes);
             each(TaskUsage {
                 task: entry.task_index,
-                state: TaskState::of(run.state),
-                exit_code: run.exit_code,
-                attempts: u64::from(run.earlier_attempts) + 1,
+                state: TaskState::of(range.state),
+                exit_code: range.exit_code,
+                attempts: u64::from(range.earlier_attempts) + 1,
                 attempt: entry.attempt,
                 node: node.to_uuid(),
                 node_name: roster.name(node),
@@ -138,7 +138,7 @@ impl Job {
             })?;
         }
         // Read all outcomes to count the tasks without accounting.
-        outcomes.try_for_each(|run| run.map(drop))?;
+        outcomes.try_for_each(|range| range.map(drop))?;
         Ok(UsageSummary {
             tasks: wall.count,
             without_accounting: outcomes

@@ -3,22 +3,22 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use client::logic::answers::OutcomeRun;
+use client::logic::answers::OutcomeRange;
 use client::{Client, ClientError, Lineage};
 use proto::ids::{JobId, TaskIndex};
 use proto::status::TaskState;
 
 use crate::error::Result;
 
-/// The most runs that one request fetches.
+/// The most ranges that one request fetches.
 const PAGE: u64 = 1_000;
 
-/// The runs of equal outcome that cover a range of tasks, in order.
+/// The ranges of equal outcome that cover a range of tasks, in order.
 #[doc(hidden)]
 pub struct Outcomes<'a> {
     client: &'a Client,
     job: JobId,
-    runs: VecDeque<OutcomeRun>,
+    ranges: VecDeque<OutcomeRange>,
     unread: Range<u64>,
     /// The number of done and failed tasks in the pages read so far.
     pub(crate) finished_count: u64,
@@ -27,7 +27,7 @@ pub struct Outcomes<'a> {
 #[doc(hidden)]
 impl Outcomes<'_> {
     pub fn new(client: &Client, job: JobId, tasks: Range<u64>) -> Outcomes<'_> {
-        Outcomes { client, job, runs: VecDeque::new(), unread: tasks, finished_count: 0 }
+        Outcomes { client, job, ranges: VecDeque::new(), unread: tasks, finished_count: 0 }
     }
 
     pub(crate) fn of_whole<'a>(
@@ -38,7 +38,7 @@ impl Outcomes<'_> {
         let mut outcomes = Outcomes::new(client, whole.id(), tasks);
         if whole.has_retries() {
             let tasks = std::mem::take(&mut outcomes.unread);
-            outcomes.add(whole.outcomes(tasks).map(|(run, _)| run).collect());
+            outcomes.add(whole.outcomes(tasks).map(|(range, _)| range).collect());
         }
         outcomes
     }
@@ -48,23 +48,24 @@ impl Outcomes<'_> {
         client: &Client,
         job: JobId,
         TaskIndex(task): TaskIndex,
-    ) -> Result<OutcomeRun> {
+    ) -> Result<OutcomeRange> {
         Outcomes::new(client, job, task..task.saturating_add(1)).of(task)
     }
 
-    /// Returns the run that contains `task`. Tasks must be requested in increasing order.
-    pub fn of(&mut self, task: u64) -> Result<OutcomeRun> {
-        let run = self.find(|it| it.as_ref().map_or(true, |run| task < run.tasks.end));
-        let run = run.ok_or(ClientError::NoTask { job: self.job, task: TaskIndex(task) })??;
-        self.runs.push_front(run.clone());
-        Ok(run)
+    /// Returns the range that contains `task`. Tasks must be requested in increasing order.
+    pub fn of(&mut self, task: u64) -> Result<OutcomeRange> {
+        let range = self.find(|it| it.as_ref().map_or(true, |range| task < range.tasks.end));
+        let range = range.ok_or(ClientError::NoTask { job: self.job, task: TaskIndex(task) })??;
+        self.ranges.push_front(range.clone());
+        Ok(range)
     }
 
-    fn add(&mut self, runs: Vec<OutcomeRun>) {
+    fn add(&mut self, ranges: Vec<OutcomeRange>) {
         let finished =
-            runs.iter().filter(|it| matches!(it.state, TaskState::Done | TaskState::Failed));
-        self.finished_count += finished.map(|run| run.tasks.end - run.tasks.start).sum::<u64>();
-        self.runs.extend(runs);
+            ranges.iter().filter(|it| matches!(it.state, TaskState::Done | TaskState::Failed));
+        self.finished_count +=
+            finished.map(|range| range.tasks.end - range.tasks.start).sum::<u64>();
+        self.ranges.extend(ranges);
     }
 
     fn read(&mut self) -> Result<()> {
@@ -78,14 +79,14 @@ impl Outcomes<'_> {
 }
 
 impl Iterator for Outcomes<'_> {
-    type Item = Result<OutcomeRun>;
+    type Item = Result<OutcomeRange>;
 
-    fn next(&mut self) -> Option<Result<OutcomeRun>> {
-        while self.runs.is_empty() && !self.unread.is_empty() {
+    fn next(&mut self) -> Option<Result<OutcomeRange>> {
+        while self.ranges.is_empty() && !self.unread.is_empty() {
             if let Err(error) = self.read() {
                 return Some(Err(error));
             }
         }
-        self.runs.pop_front().map(Ok)
+        self.ranges.pop_front().map(Ok)
     }
 }

@@ -56,7 +56,7 @@ impl Job {
         let whole = self.whole()?;
         let mut rows = self.rows()?;
         // The outcomes come first: none is recorded before its outputs.
-        let runs = Outcomes::of_whole(client, &whole, 0..whole.task_count())
+        let ranges = Outcomes::of_whole(client, &whole, 0..whole.task_count())
             .collect::<Result<Vec<_>>>()?;
         let mut entries = client.accounting_in(&whole)?.peekable();
         let mut logs = client.logs_in(&whole).peekable();
@@ -68,10 +68,10 @@ impl Job {
             let head = Vec::from_iter(columns.iter().map(|it| Cell::Text(it.as_bytes())));
             to.write_all(line(format, &columns, &head).as_bytes()).map_err(failed)?;
         }
-        for (run, task) in
-            runs.iter().flat_map(|run| run.tasks.clone().map(move |task| (run, task)))
+        for (range, task) in
+            ranges.iter().flat_map(|range| range.tasks.clone().map(move |task| (range, task)))
         {
-            let state = TaskState::of(run.state);
+            let state = TaskState::of(range.state);
             let has_ended = matches!(state, TaskState::Done | TaskState::Failed);
             let entry = take(&mut entries, task, |it| it.task_index)?;
             let entry = if has_ended { entry } else { None };
@@ -94,7 +94,7 @@ impl Job {
             let own = [
                 json!(task),
                 json!(state),
-                json!(has_ended.then_some(run.exit_code)),
+                json!(has_ended.then_some(range.exit_code)),
                 json!(is_reused),
             ];
             cells.extend(own.into_iter().chain(figures(entry)).map(Cell::Other));

@@ -118,8 +118,8 @@ impl Job {
         let whole = self.whole()?;
         let mut rows = self.rows()?;
         let (part, position) = whole.locate(task);
-        let run = Outcomes::of_task(client, part, position)?;
-        let state = TaskState::of(run.state);
+        let range = Outcomes::of_task(client, part, position)?;
+        let state = TaskState::of(range.state);
         let (entry, outputs) = self.recorded(part, position)?;
         let limit = self.memory_limits(part)?;
         let used = |it: AccountingEntry| -> Result<Used> {
@@ -149,8 +149,8 @@ impl Job {
             version: client.versions(&whole)?[whole.part_of(task)],
             state,
             failure: (state == TaskState::Failed)
-                .then(|| failure_text(run.exit_code, Cause::of(run.cause))),
-            earlier_attempts: run.earlier_attempts,
+                .then(|| failure_text(range.exit_code, Cause::of(range.cause))),
+            earlier_attempts: range.earlier_attempts,
             attempts: attempts.collect(),
             reused: entry.is_some_and(|it| it.attempt == REUSED_ATTEMPT),
             used: entry.filter(|it| it.start_unix_us > 0).map(used).transpose()?,

@@ -1,6 +1,6 @@
 //! Finds the tasks of a job by the text of their rows.
 
-use client::logic::answers::OutcomeRun;
+use client::logic::answers::OutcomeRange;
 use node::logic::ranges::push;
 use proto::segment::REUSED_ATTEMPT;
 use proto::status::OutputKind;
@@ -71,7 +71,7 @@ impl Job {
             next += 1;
             let searched = row.as_ref().map_or_else(|| task.to_string(), |it| it.to_lowercase());
             if text.split_whitespace().all(|word| searched.contains(word)) {
-                let OutcomeRun { state, .. } = outcomes.of(task)?;
+                let OutcomeRange { state, .. } = outcomes.of(task)?;
                 let state = TaskState::of(state);
                 let result = String::new();
                 found.push(FoundTask {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::SystemTime;
 
 use client::Lineage;
-use client::logic::answers::OutcomeRun;
+use client::logic::answers::OutcomeRange;
 use schemars::JsonSchema;
 use serde::Serialize;
 use uuid::Uuid;
@@ -95,7 +95,7 @@ pub struct RunningTasks {
 }
 
 impl TaskRun {
-    fn of(run: &OutcomeRun, version: u32) -> TaskRun {
+    fn of(run: &OutcomeRange, version: u32) -> TaskRun {
         TaskRun {
             first_task: run.tasks.start,
             task_count: run.tasks.end - run.tasks.start,

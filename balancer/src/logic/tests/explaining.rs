@@ -60,9 +60,9 @@ fn a_job_is_explained_by_its_obstacles_and_its_dispatched_tasks() {
     assert_eq!(scene.why(JOB, Some(4)), [behind, (Wire::SlotsBusy, 4, 1, 0, 2)]);
     assert_eq!(scene.why(JobId(0x0d), None), [(Wire::TooLarge, 0, 2, node, 2_000)]);
     scene.feed(15, &[ended(OTHER, 15)], &[]);
-    scene.free(&worker, 1_000_000, &[run(JOB, 0..1, attempt)]);
+    scene.free(&worker, 1_000_000, &[range(JOB, 0..1, attempt)]);
     assert_eq!(scene.why(JOB, Some(0)), [(Wire::Reporting, 0, 1, node, attempt)]);
-    scene.settled(&worker, &[run(JOB, 0..1, attempt)], Verdict::Final);
+    scene.settled(&worker, &[range(JOB, 0..1, attempt)], Verdict::Final);
     assert_eq!(scene.why(JOB, Some(0)), [(Wire::Finished, 0, 1, 0, 0)]);
     let held =
         FeedItem { kind: FeedKind::JobChanged.to_wire(), is_held: 1, ..grant(JOB, 16, 0..0) };

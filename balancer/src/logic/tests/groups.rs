@@ -2,14 +2,14 @@
 
 use node::logic::network::Sender;
 use proto::ids::{JobId, RequestId};
-use proto::messages::node::{FeedItem, FeedPull, LeaseRenew, NodeRegister, RunsLost};
-use proto::messages::task::{TaskRun, WorkerHeartbeat};
+use proto::messages::node::{FeedItem, FeedPull, LeaseRenew, NodeRegister, RangesLost};
+use proto::messages::task::{AttemptRange, WorkerHeartbeat};
 use proto::record::encode;
 use proto::status::{ErrorCode, Order, Reason, TaskState, Verdict};
 use proto::time::Duration;
 use proto::wire::bytes_of;
 
-use super::scene::{Scene, ended, grant, job_record, run, tasks_of};
+use super::scene::{Scene, ended, grant, job_record, range, tasks_of};
 
 const JOB: JobId = JobId(0x0b);
 const OTHER: JobId = JobId(0x0c);
@@ -24,20 +24,26 @@ fn moved(job: JobId, index: u64, tasks: std::ops::Range<u64>) -> FeedItem {
 }
 
 impl Scene {
-    /// Sends a heartbeat that lists the `foreign` runs as dispatched under another assignment.
+    /// Sends a heartbeat that lists the `foreign` ranges as dispatched under another assignment.
     fn heartbeat_with(
         &mut self,
         worker: &Sender,
         beat: WorkerHeartbeat,
-        own: &[TaskRun],
-        foreign: &[TaskRun],
+        own: &[AttemptRange],
+        foreign: &[AttemptRange],
     ) {
         let beat = WorkerHeartbeat { foreign_count: foreign.len() as u64, ..beat };
         self.receive_from_worker(worker, &encode(&beat, &[bytes_of(&[own, foreign].concat())]));
     }
 
     /// Advances time while the leader renews the lease and a worker repeats the same heartbeat.
-    fn wait_beating(&mut self, ms: u64, worker: &Sender, own: &[TaskRun], foreign: &[TaskRun]) {
+    fn wait_beating(
+        &mut self,
+        ms: u64,
+        worker: &Sender,
+        own: &[AttemptRange],
+        foreign: &[AttemptRange],
+    ) {
         for _ in 0..ms / 500 {
             self.wait_renewing(Duration::from_millis(500));
             let beat = WorkerHeartbeat { deal_echo: 9, ..self.beat(worker, 4) };
@@ -78,16 +84,16 @@ fn unfinished_moved_tasks_are_dispatched_after_the_worker_timeout() {
     // Ordinary grants are still dispatched in the meantime.
     scene.feed(21, &[grant(OTHER, 21, 0..1)], &[job_record(1)]);
     assert_eq!(tasks_of(&scene.dispatches()), [(0, 1)]);
-    let own = [run(JOB, 0..2, 3 << 32 | 1), run(OTHER, 0..1, 3 << 32 | 1)];
+    let own = [range(JOB, 0..2, 3 << 32 | 1), range(OTHER, 0..1, 3 << 32 | 1)];
     scene.wait_beating(2_500, &worker, &own, &[]);
-    assert!(scene.to_masters::<RunsLost>().is_none() && scene.dispatches().is_empty());
+    assert!(scene.to_masters::<RangesLost>().is_none() && scene.dispatches().is_empty());
     scene.wait_beating(1_000, &worker, &own, &[]);
-    let (request, question, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
+    let (request, question, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
     assert_eq!(({ question.epoch }, proto::ids::NodeId::from(question.worker_uuid).0), (3, 0));
-    let asked: Vec<_> = runs.iter().map(|it| (it.first_task, it.task_count, it.state)).collect();
+    let asked: Vec<_> = ranges.iter().map(|it| (it.first_task, it.task_count, it.state)).collect();
     assert_eq!(asked, [(50, 4, TaskState::Returned.to_wire())]);
     // All tasks but one already have an outcome.
-    scene.outcomes(request, &[run(JOB, 52..53, 0)]);
+    scene.outcomes(request, &[range(JOB, 52..53, 0)]);
     let dispatches = scene.dispatches();
     assert_eq!(tasks_of(&dispatches), [(52, 53)]);
     assert_eq!(dispatches[0].attempt >> 32, MOVE, "higher than every attempt of the lost group");
@@ -98,8 +104,8 @@ fn unfinished_moved_tasks_are_dispatched_after_the_worker_timeout() {
 fn listed_tasks_of_a_moved_range_are_adopted_and_not_dispatched() {
     let (mut scene, worker) = heir();
     let moved_here = scene.worker(2, 1);
-    let running = [run(JOB, 51..53, OLD)];
-    let own = [run(JOB, 0..2, 3 << 32 | 1)];
+    let running = [range(JOB, 51..53, OLD)];
+    let own = [range(JOB, 0..2, 3 << 32 | 1)];
     for _ in 0..7 {
         let beat = WorkerHeartbeat { assignment: 20, ..scene.beat(&moved_here, 2) };
         scene.heartbeat_with(&moved_here, beat, &[], &running);
@@ -107,10 +113,10 @@ fn listed_tasks_of_a_moved_range_are_adopted_and_not_dispatched() {
     }
     let place = scene.balancer.tasks().job(JOB).unwrap().place(51);
     assert!(
-        matches!(place, crate::logic::job_tasks::TaskStatus::Dispatched(run) if run.attempt == OLD)
+        matches!(place, crate::logic::job_tasks::TaskStatus::Dispatched(range) if range.attempt == OLD)
     );
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    let asked: Vec<_> = runs.iter().map(|it| (it.first_task, it.task_count)).collect();
+    let (request, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
+    let asked: Vec<_> = ranges.iter().map(|it| (it.first_task, it.task_count)).collect();
     assert_eq!(asked, [(50, 1), (53, 1)]);
     scene.outcomes(request, &[]);
     assert!(scene.orders(&moved_here).is_empty() && scene.dispatches().is_empty());
@@ -119,7 +125,7 @@ fn listed_tasks_of_a_moved_range_are_adopted_and_not_dispatched() {
     // A worker that was cut off lists a task that has an outcome by now, and gets a kill order.
     let late = scene.worker(3, 1);
     let beat = WorkerHeartbeat { assignment: 20, ..scene.beat(&late, 2) };
-    scene.heartbeat_with(&late, beat, &[], &[run(JOB, 50..51, OLD)]);
+    scene.heartbeat_with(&late, beat, &[], &[range(JOB, 50..51, OLD)]);
     assert_eq!(scene.orders(&late).len(), 1);
 }
 
@@ -127,26 +133,26 @@ fn listed_tasks_of_a_moved_range_are_adopted_and_not_dispatched() {
 fn a_moved_range_next_to_a_granted_one_has_its_own_attempt_numbers() {
     let (mut scene, worker) = heir();
     scene.feed(22, &[grant(JOB, 22, 54..60)], &[job_record(100)]);
-    let own = [run(JOB, 0..2, 3 << 32 | 1), run(JOB, 54..56, 3 << 32 | 1)];
+    let own = [range(JOB, 0..2, 3 << 32 | 1), range(JOB, 54..56, 3 << 32 | 1)];
     assert_eq!(tasks_of(&scene.dispatches()), [(54, 56)]);
     scene.wait_beating(3_500, &worker, &own, &[]);
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    scene.outcomes(request, &runs);
+    let (request, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
+    scene.outcomes(request, &ranges);
     scene.free(&worker, 40, &own);
     let dispatches = scene.dispatches();
     let numbers: Vec<_> =
         dispatches.iter().map(|it| (it.tasks.clone(), it.attempt >> 32)).collect();
     assert_eq!(numbers, [(50..54, MOVE), (56..60, 3)]);
     // A later epoch is higher than the move number, and so are its attempts.
-    scene.settled(&worker, &[run(JOB, 50..54, dispatches[0].attempt)], Verdict::Again);
+    scene.settled(&worker, &[range(JOB, 50..54, dispatches[0].attempt)], Verdict::Again);
     let again = scene.dispatches().remove(0);
     assert!(again.tasks.start == 50 && again.attempt > dispatches[0].attempt);
-    scene.settled(&worker, &[run(JOB, 50..54, again.attempt)], Verdict::Again);
+    scene.settled(&worker, &[range(JOB, 50..54, again.attempt)], Verdict::Again);
     scene.dispatches();
     scene.lease_of(5);
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
+    let (request, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
     scene.heartbeat(&worker, 4, 9, &[]);
-    scene.outcomes(request, &runs);
+    scene.outcomes(request, &ranges);
     let dispatches = scene.dispatches();
     assert!(
         !dispatches.is_empty() && dispatches.iter().all(|it| it.attempt >> 32 == 5),
@@ -158,7 +164,7 @@ fn a_moved_range_next_to_a_granted_one_has_its_own_attempt_numbers() {
 fn grace_periods_of_a_takeover_and_a_move_end_independently() {
     let (mut scene, worker) = heir();
     // The primary is replaced and returns, so all grants are in doubt for the next 3 s.
-    let own = [run(JOB, 0..2, 3 << 32 | 1)];
+    let own = [range(JOB, 0..2, 3 << 32 | 1)];
     scene.wait_beating(1_000, &worker, &own, &[]);
     scene.epoch = 5;
     scene.wait_renewing(Duration::from_millis(300));
@@ -167,14 +173,14 @@ fn grace_periods_of_a_takeover_and_a_move_end_independently() {
     scene.feed(31, &[moved(OTHER, 31, 1..2)], &[job_record(2)]);
     scene.effects.clear();
     scene.wait_beating(2_000, &worker, &own, &[]);
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    assert!(runs.iter().any(|it| JobId::from(it.job_uuid) == JOB && it.first_task == 50));
-    assert!(!runs.iter().any(|it| JobId::from(it.job_uuid) == OTHER && it.first_task == 1));
+    let (request, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
+    assert!(ranges.iter().any(|it| JobId::from(it.job_uuid) == JOB && it.first_task == 50));
+    assert!(!ranges.iter().any(|it| JobId::from(it.job_uuid) == OTHER && it.first_task == 1));
     scene.outcomes(request, &[]);
     scene.wait_beating(1_500, &worker, &own, &[]);
     let mut asked = Vec::new();
-    while let Some((request, _, runs)) = scene.asked_with_runs::<RunsLost>() {
-        asked.extend(runs.iter().map(|it| (JobId::from(it.job_uuid), { it.first_task })));
+    while let Some((request, _, ranges)) = scene.asked_with_ranges::<RangesLost>() {
+        asked.extend(ranges.iter().map(|it| (JobId::from(it.job_uuid), { it.first_task })));
         scene.outcomes(request, &[]);
     }
     assert!(asked.contains(&(OTHER, 1)), "{asked:?}");
@@ -185,7 +191,7 @@ fn the_auxiliary_assumes_that_a_moved_range_was_dispatched() {
     let mut scene = Scene::auxiliary();
     scene.feed(10, &[moved(JOB, 7, 0..1_000)], &[job_record(1_000)]);
     scene.wait_renewing(Duration::from_millis(4_000));
-    assert!(scene.to_masters::<RunsLost>().is_none(), "it is not for an auxiliary to ask");
+    assert!(scene.to_masters::<RangesLost>().is_none(), "it is not for an auxiliary to ask");
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 4, 0, &[]);
     (scene.is_primary, scene.epoch, scene.feed_index) = (1, 5, 10);
@@ -195,14 +201,15 @@ fn the_auxiliary_assumes_that_a_moved_range_was_dispatched() {
 }
 
 #[test]
-fn runs_of_other_groups_occupy_slots_and_are_left_alone() {
+fn ranges_of_other_groups_occupy_slots_and_are_left_alone() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
-    let foreign = [run(JOB, 7..9, OLD), run(OTHER, 0..1, OLD)];
+    let foreign = [range(JOB, 7..9, OLD), range(OTHER, 0..1, OLD)];
     let beat = scene.beat(&worker, 4);
     scene.heartbeat_with(&worker, beat, &[], &foreign);
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("both jobs are unknown");
-    scene.outcomes(request, &runs);
+    let (request, _, ranges) =
+        scene.asked_with_ranges::<RangesLost>().expect("both jobs are unknown");
+    scene.outcomes(request, &ranges);
     scene.feed(10, &[grant(JOB, 6, 0..5)], &[job_record(100)]);
     let beat = scene.beat(&worker, 4);
     scene.heartbeat_with(&worker, beat, &[], &foreign);
@@ -211,21 +218,21 @@ fn runs_of_other_groups_occupy_slots_and_are_left_alone() {
     assert_eq!(tasks_of(&dispatches), [(0, 1)], "three of four slots are taken");
     assert_eq!(scene.explain(JOB, 7), None);
     // A foreign task ends and frees its slot.
-    scene.free(&worker, 10, &[run(OTHER, 0..1, OLD)]);
+    scene.free(&worker, 10, &[range(OTHER, 0..1, OLD)]);
     assert_eq!(tasks_of(&scene.dispatches()), [(1, 2)]);
-    // The balancer does not query the foreign runs when the worker becomes unresponsive.
+    // The balancer does not query the foreign ranges when the worker becomes unresponsive.
     scene.wait_renewing(Duration::from_millis(3_500));
-    let (_, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    let asked: Vec<_> = runs.iter().map(|it| (it.first_task, it.task_count)).collect();
+    let (_, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
+    let asked: Vec<_> = ranges.iter().map(|it| (it.first_task, it.task_count)).collect();
     assert_eq!(asked, [(0, 1), (1, 1)]);
 }
 
 #[test]
-fn runs_of_another_group_are_killed_when_their_job_ended() {
+fn ranges_of_another_group_are_killed_when_their_job_ended() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     let beat = scene.beat(&worker, 4);
-    scene.heartbeat_with(&worker, beat, &[], &[run(JOB, 7..9, OLD)]);
+    scene.heartbeat_with(&worker, beat, &[], &[range(JOB, 7..9, OLD)]);
     scene.effects.retain(|_| true);
     assert!(scene.orders(&worker).is_empty());
     scene.feed(10, &[ended(JOB, 10)], &[]);
@@ -235,37 +242,37 @@ fn runs_of_another_group_are_killed_when_their_job_ended() {
 }
 
 impl Scene {
-    /// Sends a heartbeat with runs of another group. Returns the job of each kill order.
-    fn kills(&mut self, worker: &Sender, foreign: &[TaskRun]) -> Vec<JobId> {
+    /// Sends a heartbeat with ranges of another group. Returns the job of each kill order.
+    fn kills(&mut self, worker: &Sender, foreign: &[AttemptRange]) -> Vec<JobId> {
         let beat = self.beat(worker, 4);
         self.heartbeat_with(worker, beat, &[], foreign);
         self.orders(worker).iter().map(|order| order.job_uuid.into()).collect()
     }
 
-    /// Returns the outstanding query, with each run as its first task and task count.
+    /// Returns the outstanding query, with each range as its first task and task count.
     fn questions(&mut self) -> Option<(RequestId, Vec<(u64, u64)>)> {
-        let (request, _, runs) = self.asked_with_runs::<RunsLost>()?;
-        assert!(runs.iter().all(|run| run.state == TaskState::Returned.to_wire()));
-        Some((request, runs.iter().map(|run| (run.first_task, run.task_count)).collect()))
+        let (request, _, ranges) = self.asked_with_ranges::<RangesLost>()?;
+        assert!(ranges.iter().all(|range| range.state == TaskState::Returned.to_wire()));
+        Some((request, ranges.iter().map(|range| (range.first_task, range.task_count)).collect()))
     }
 }
 
 #[test]
-fn runs_of_a_job_that_ended_before_this_balancer_knew_of_them_are_killed() {
+fn ranges_of_a_job_that_ended_before_this_balancer_knew_of_them_are_killed() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
-    // The group that dispatched the runs is gone, and one job has ended since.
+    // The group that dispatched the ranges is gone, and one job has ended since.
     scene.feed(10, &[ended(JOB, 10)], &[]);
-    let foreign = [run(JOB, 7..9, OLD), run(OTHER, 0..3, OLD)];
+    let foreign = [range(JOB, 7..9, OLD), range(OTHER, 0..3, OLD)];
     assert_eq!(scene.kills(&worker, &foreign), []);
     let (request, asked) = scene.questions().expect("nobody else could say it");
     assert_eq!(asked, [(7, 2), (0, 3)]);
     // One task of the other job got its outcome elsewhere.
-    scene.outcomes(request, &[run(OTHER, 1..3, OLD)]);
+    scene.outcomes(request, &[range(OTHER, 1..3, OLD)]);
     for _ in 0..2 {
         assert_eq!(scene.kills(&worker, &foreign), [JOB, OTHER], "until it lists them no more");
     }
-    let foreign = [run(OTHER, 1..3, OLD)];
+    let foreign = [range(OTHER, 1..3, OLD)];
     assert_eq!(scene.kills(&worker, &foreign), []);
     assert_eq!(scene.questions(), None, "it was asked once");
     // The other job ends, and the kill order is lost in transit.
@@ -276,10 +283,10 @@ fn runs_of_a_job_that_ended_before_this_balancer_knew_of_them_are_killed() {
 }
 
 #[test]
-fn foreign_runs_are_queried_again_after_the_feed_is_reread() {
+fn foreign_ranges_are_queried_again_after_the_feed_is_reread() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
-    let foreign = [run(JOB, 7..9, OLD)];
+    let foreign = [range(JOB, 7..9, OLD)];
     scene.kills(&worker, &foreign);
     let (request, _) = scene.questions().expect("a question");
     scene.outcomes(request, &foreign);
@@ -294,10 +301,10 @@ fn foreign_runs_are_queried_again_after_the_feed_is_reread() {
 }
 
 #[test]
-fn an_auxiliary_queries_foreign_runs_only_after_promotion() {
+fn an_auxiliary_queries_foreign_ranges_only_after_promotion() {
     let mut scene = Scene::auxiliary();
     let worker = scene.worker(1, 1);
-    let foreign = [run(JOB, 7..9, OLD)];
+    let foreign = [range(JOB, 7..9, OLD)];
     scene.kills(&worker, &foreign);
     assert_eq!(scene.questions(), None);
     (scene.is_primary, scene.epoch) = (1, 5);
@@ -308,11 +315,11 @@ fn an_auxiliary_queries_foreign_runs_only_after_promotion() {
 }
 
 #[test]
-fn foreign_runs_of_a_worker_that_moved_away_are_not_queried() {
+fn foreign_ranges_of_a_worker_that_moved_away_are_not_queried() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     let beat = WorkerHeartbeat { refusing: 3, ..scene.beat(&worker, 2) };
-    scene.heartbeat_with(&worker, beat, &[], &[run(JOB, 7..9, OLD)]);
+    scene.heartbeat_with(&worker, beat, &[], &[range(JOB, 7..9, OLD)]);
     assert_eq!(scene.questions(), None);
 }
 
@@ -323,18 +330,18 @@ fn a_worker_that_moved_away_finishes_its_tasks_and_gets_no_more() {
     scene.heartbeat(&worker, 2, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..10)], &[job_record(10)]);
     let dispatch = scene.dispatches().remove(0);
-    let held = [run(JOB, dispatch.tasks.clone(), dispatch.attempt)];
+    let held = [range(JOB, dispatch.tasks.clone(), dispatch.attempt)];
     let beat = WorkerHeartbeat { refusing: 3, deal_echo: 1, ..scene.beat(&worker, 2) };
     scene.heartbeat_with(&worker, beat, &held, &[]);
     assert_eq!(scene.answer_to(&worker), Some((1, 7, 1)), "it hears what it must kill");
     assert_eq!((scene.balancer.worker_count(), scene.balancer.reachable_count()), (0, 0));
     scene.free(&worker, 20, &held);
     assert!(scene.dispatches().is_empty());
-    assert!(scene.to_masters::<RunsLost>().is_none());
+    assert!(scene.to_masters::<RangesLost>().is_none());
     scene.settled(&worker, &held, Verdict::Final);
     scene.wait_renewing(Duration::from_millis(3_500));
     assert_eq!(scene.balancer.counters().silent_workers, 0, "it left");
-    assert!(scene.to_masters::<RunsLost>().is_none());
+    assert!(scene.to_masters::<RangesLost>().is_none());
 }
 
 #[test]
@@ -343,7 +350,7 @@ fn a_worker_of_another_group_is_not_counted_and_gets_no_epoch() {
     scene.feed(10, &[grant(JOB, 6, 0..10)], &[job_record(10)]);
     let worker = scene.worker(1, 1);
     let beat = WorkerHeartbeat { group: 2, ..scene.beat(&worker, 2) };
-    scene.heartbeat_with(&worker, beat, &[run(JOB, 0..1, OLD)], &[]);
+    scene.heartbeat_with(&worker, beat, &[range(JOB, 0..1, OLD)], &[]);
     assert_eq!(scene.answer_to(&worker), Some((0, 0, 0)));
     assert_eq!((scene.balancer.worker_count(), scene.balancer.slot_count()), (0, 0));
     assert!(scene.dispatches().is_empty() && scene.orders(&worker).is_empty());
@@ -372,7 +379,7 @@ fn a_seat_in_another_group_resets_the_state() {
     scene.batch(request, 41, 1, None, &[], &[]);
     // The worker does not know yet that it was moved. It gets no tasks and no epoch of another
     // group.
-    let held = [run(JOB, dispatch.tasks.clone(), dispatch.attempt)];
+    let held = [range(JOB, dispatch.tasks.clone(), dispatch.attempt)];
     let beat = WorkerHeartbeat { deal_echo: 1, ..scene.beat(&worker, 2) };
     scene.heartbeat_with(&worker, beat, &held, &[]);
     assert_eq!(scene.answer_to(&worker), Some((0, 0, 1)));

@@ -34,7 +34,7 @@ fn one_search_recalls_a_task_for_every_idle_slot() {
     scene.wait(Duration::from_millis(1));
     // Ten workers turn out to hold all tasks, under a later attempt.
     for (at, worker) in (0..).zip(&workers[..10]) {
-        scene.heartbeat(worker, 1, 0, &[run(OTHER, 6 * at..6 * at + 6, attempt + 1)]);
+        scene.heartbeat(worker, 1, 0, &[range(OTHER, 6 * at..6 * at + 6, attempt + 1)]);
     }
     scene.heartbeat(&workers[99], 1, 0, &[]);
     scene.wait(Duration::from_millis(20));

@@ -4,7 +4,7 @@
 use proto::description::{Input, InputSource, JobDescription, Program, Runtime};
 use proto::ids::{FileId, MachineId, TaskIndex};
 use proto::messages::job::JobSubmit;
-use proto::messages::task::{LocalityQuery, LocalityReply, NearRun, TaskFree};
+use proto::messages::task::{LocalityQuery, LocalityReply, NearRange, TaskFree};
 use proto::record::encode;
 use proto::status::Reason as Wire;
 use proto::wire::bytes_of;
@@ -48,14 +48,14 @@ impl Scene {
     }
 
     fn answers(&mut self, worker: &Sender, task_count: u64, near: &[(u128, u64, u64)]) {
-        let run = |&(machine, first_task, task_count): &(u128, u64, u64)| {
+        let range = |&(machine, first_task, task_count): &(u128, u64, u64)| {
             let machine_uuid = MachineId(machine).to_wire();
-            NearRun { machine_uuid, first_task, task_count }
+            NearRange { machine_uuid, first_task, task_count }
         };
-        let runs: Vec<NearRun> = near.iter().map(run).collect();
+        let ranges: Vec<NearRange> = near.iter().map(range).collect();
         let job_uuid = JOB.to_wire();
         let reply = LocalityReply { job_uuid, task_count, ..LocalityReply::default() };
-        self.receive_from_worker(worker, &encode(&reply, &[bytes_of(&runs)]));
+        self.receive_from_worker(worker, &encode(&reply, &[bytes_of(&ranges)]));
     }
 
     /// Returns the first task, task count and worker of each dispatch, sorted.
@@ -150,11 +150,11 @@ pub(crate) fn decision_us(machines: u64, is_near: bool) -> f64 {
     let ended: Vec<(Sender, Vec<u8>)> = dispatched
         .iter()
         .map(|turn| {
-            let runs = [run(JOB, turn.tasks.clone(), turn.attempt)];
+            let ranges = [range(JOB, turn.tasks.clone(), turn.attempt)];
             let free = TaskFree { busy_us: 10_000_000, ..TaskFree::default() };
             let worker =
                 workers.iter().find(|it| it.node == turn.worker).expect("it was dispatched");
-            (*worker, encode(&free, &[bytes_of(&runs)]))
+            (*worker, encode(&free, &[bytes_of(&ranges)]))
         })
         .collect();
     let clock = node::clock::Clock::start();

@@ -13,12 +13,12 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use proto::ids::{ClusterId, JobId, LogIndex, NodeId, RequestId};
 use proto::messages::node::{
-    FeedBatch, FeedPull, LeaseRenew, LeaseReply, NodeRegister, NodeRegistered, RunsLost,
-    RunsUnfinished,
+    FeedBatch, FeedPull, LeaseRenew, LeaseReply, NodeRegister, NodeRegistered, RangesLost,
+    RangesUnfinished,
 };
 use proto::messages::session::ErrorReply;
 use proto::messages::task::{
-    TaskFree, TaskRecall, TaskReturned, TaskRun, TaskSettled, WorkerHeartbeat,
+    AttemptRange, TaskFree, TaskRecall, TaskReturned, TaskSettled, WorkerHeartbeat,
     WorkerHeartbeatReply, WorkerRequest,
 };
 use proto::record::{Message, Records, encode, set_request_id};
@@ -26,7 +26,7 @@ use proto::status::{ErrorCode, Order, Role, TaskState, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
-use super::scene::{Acceptor, ended, grant, job_record, master, read, run, runs_in, setting};
+use super::scene::{Acceptor, ended, grant, job_record, master, range, ranges_in, read, setting};
 use crate::logic::balancer::{Balancer, Counters, Event, MASTER_LINK};
 
 const JOB: JobId = JobId(0x0b);
@@ -55,10 +55,10 @@ struct Worker {
 }
 
 impl Worker {
-    fn inventory(&self) -> Vec<TaskRun> {
-        let of = |&(task, attempt): &(u64, u64), state: TaskState| TaskRun {
+    fn inventory(&self) -> Vec<AttemptRange> {
+        let of = |&(task, attempt): &(u64, u64), state: TaskState| AttemptRange {
             state: state.to_wire(),
-            ..run(JOB, task..task + 1, attempt)
+            ..range(JOB, task..task + 1, attempt)
         };
         let waiting = self.waiting.iter().map(|held| of(held, TaskState::Queued));
         let running = self.running.iter().map(|held| of(held, TaskState::Running));
@@ -104,7 +104,7 @@ impl Worker {
         let (task, attempt) = self.running.remove(at % self.running.len());
         self.ended.push((task, attempt, state));
         let free = TaskFree { busy_us: 5_000, ..TaskFree::default() };
-        let ended = TaskRun { state: state.to_wire(), ..run(JOB, task..task + 1, attempt) };
+        let ended = AttemptRange { state: state.to_wire(), ..range(JOB, task..task + 1, attempt) };
         self.say(encode(&free, &[bytes_of(&[ended])]));
         self.start();
     }
@@ -273,22 +273,19 @@ impl World {
             self.reply(request, encode(&reply, &[]));
         } else if let Some((request, pull)) = read::<FeedPull>(&record) {
             self.pulled(request, &pull);
-        } else if let Some((request, lost)) = read::<RunsLost>(&record) {
+        } else if let Some((request, lost)) = read::<RangesLost>(&record) {
             if lost.epoch < self.epoch {
                 return self.refuse(request, ErrorCode::OldEpoch);
             }
-            let unfinished: Vec<TaskRun> = runs_in::<RunsLost>(&record)
+            let unfinished: Vec<AttemptRange> = ranges_in::<RangesLost>(&record)
                 .iter()
-                .flat_map(|run| {
-                    (run.first_task..run.first_task + run.task_count).map(|task| TaskRun {
-                        first_task: task,
-                        task_count: 1,
-                        ..*run
-                    })
+                .flat_map(|range| {
+                    (range.first_task..range.first_task + range.task_count)
+                        .map(|task| AttemptRange { first_task: task, task_count: 1, ..*range })
                 })
-                .filter(|run| !self.done.contains(&{ run.first_task }))
+                .filter(|range| !self.done.contains(&{ range.first_task }))
                 .collect();
-            let answer = encode(&RunsUnfinished::default(), &[bytes_of(&unfinished)]);
+            let answer = encode(&RangesUnfinished::default(), &[bytes_of(&unfinished)]);
             self.reply(request, answer);
         }
     }
@@ -335,8 +332,8 @@ impl World {
             }
             let is_final = self.done.contains(&task);
             let verdict = if is_final { Verdict::Final } else { Verdict::Again };
-            let run = run(JOB, task..task + 1, attempt);
-            settled.push(TaskRun { state: verdict.to_wire(), ..run });
+            let range = range(JOB, task..task + 1, attempt);
+            settled.push(AttemptRange { state: verdict.to_wire(), ..range });
         }
         if !settled.is_empty() {
             worker.say(encode(&TaskSettled::default(), &[bytes_of(&settled)]));
@@ -390,7 +387,7 @@ impl World {
             if dispatch.worker_incarnation == worker.incarnation {
                 worker.waiting.extend(tasks.map(|task| (task, dispatch.attempt)));
             } else {
-                let returned = run(JOB, tasks, dispatch.attempt);
+                let returned = range(JOB, tasks, dispatch.attempt);
                 worker.say(encode(&TaskReturned::default(), &[bytes_of(&[returned])]));
             }
         } else if let Some((_, reply)) = read::<WorkerHeartbeatReply>(&record) {
@@ -408,12 +405,12 @@ impl World {
             }
         } else if record[0] == TaskRecall::TYPE {
             let mut returned = Vec::new();
-            for asked in runs_in::<TaskRecall>(&record) {
+            for asked in ranges_in::<TaskRecall>(&record) {
                 let tasks = asked.first_task..asked.first_task + asked.task_count;
                 worker.waiting.retain(|&(task, attempt)| {
                     let is_it = attempt == asked.attempt && tasks.contains(&task);
                     if is_it {
-                        returned.push(run(JOB, task..task + 1, attempt));
+                        returned.push(range(JOB, task..task + 1, attempt));
                     }
                     !is_it
                 });
@@ -636,8 +633,8 @@ fn without_faults_each_task_is_dispatched_once() {
 }
 
 /// Returns the orders of a reply, without those that only delay a failure.
-fn kill_orders(record: &[u8]) -> impl Iterator<Item = TaskRun> {
-    runs_in::<WorkerHeartbeatReply>(record)
+fn kill_orders(record: &[u8]) -> impl Iterator<Item = AttemptRange> {
+    ranges_in::<WorkerHeartbeatReply>(record)
         .into_iter()
         .filter(|it| it.state != Order::Wait.to_wire())
 }

@@ -13,11 +13,11 @@ use proto::ids::{ClusterId, Incarnation, JobId, LogIndex, NodeId, RequestId, Tas
 use proto::messages::job::JobSubmit;
 use proto::messages::node::{
     FeedBatch, FeedItem, FeedPull, LeaseRenew, LeaseReply, NodeRegister, NodeRegistered,
-    RunsUnfinished,
+    RangesUnfinished,
 };
 use proto::messages::session::ErrorReply;
 use proto::messages::task::{
-    TaskFree, TaskRecall, TaskReturned, TaskRun, TaskSettled, WorkerHeartbeat,
+    AttemptRange, TaskFree, TaskRecall, TaskReturned, TaskSettled, WorkerHeartbeat,
     WorkerHeartbeatReply, WorkerRequest,
 };
 use proto::record::{Message, Records, encode, set_request_id};
@@ -59,15 +59,15 @@ pub(super) fn read<T: Message>(record: &[u8]) -> Option<(RequestId, T)> {
     Some((record.request_id(), message))
 }
 
-/// Returns the runs of a record that has them as its only variable part.
-pub(super) fn runs_in<T: Message>(record: &[u8]) -> Vec<TaskRun> {
+/// Returns the ranges of a record that has them as its only variable part.
+pub(super) fn ranges_in<T: Message>(record: &[u8]) -> Vec<AttemptRange> {
     let record = Records::of(record).next().unwrap().unwrap();
-    let (_, [runs]) = record.open::<T, 1>().unwrap();
-    items_of::<TaskRun>(runs).unwrap().to_vec()
+    let (_, [ranges]) = record.open::<T, 1>().unwrap();
+    items_of::<AttemptRange>(ranges).unwrap().to_vec()
 }
 
-pub(super) fn run(job: JobId, tasks: Range<u64>, attempt: u64) -> TaskRun {
-    TaskRun {
+pub(super) fn range(job: JobId, tasks: Range<u64>, attempt: u64) -> AttemptRange {
+    AttemptRange {
         job_uuid: job.to_wire(),
         first_task: tasks.start,
         task_count: tasks.end - tasks.start,
@@ -391,10 +391,10 @@ impl Scene {
         self.receive_from_master(encode(&batch, &[bytes_of(items), &jobs.concat()]), request);
     }
 
-    /// Answers an outcome query. The runs in `again` have no outcome.
-    pub(super) fn outcomes(&mut self, request: RequestId, again: &[TaskRun]) {
-        self.forget::<proto::messages::node::RunsLost>();
-        self.receive_from_master(encode(&RunsUnfinished::default(), &[bytes_of(again)]), request);
+    /// Answers an outcome query. The ranges in `again` have no outcome.
+    pub(super) fn outcomes(&mut self, request: RequestId, again: &[AttemptRange]) {
+        self.forget::<proto::messages::node::RangesLost>();
+        self.receive_from_master(encode(&RangesUnfinished::default(), &[bytes_of(again)]), request);
     }
 
     pub(super) fn refuse_request(&mut self, request: RequestId, code: ErrorCode, instead: &str) {
@@ -420,12 +420,14 @@ impl Scene {
         self.sent_to_masters().filter_map(|record| read::<T>(record)).last()
     }
 
-    /// Removes the sent records of type `T`, and returns the newest with its runs.
-    pub(super) fn asked_with_runs<T: Message>(&mut self) -> Option<(RequestId, T, Vec<TaskRun>)> {
+    /// Removes the sent records of type `T`, and returns the newest with its ranges.
+    pub(super) fn asked_with_ranges<T: Message>(
+        &mut self,
+    ) -> Option<(RequestId, T, Vec<AttemptRange>)> {
         let found = self.sent_to_masters().filter(|record| record[0] == T::TYPE).last()?.clone();
         self.forget::<T>();
         let (request, message) = read::<T>(&found)?;
-        Some((request, message, runs_in::<T>(&found)))
+        Some((request, message, ranges_in::<T>(&found)))
     }
 
     fn forget<T: Message>(&mut self) {
@@ -457,9 +459,15 @@ impl Scene {
         self.event(NetworkEvent::Record { sender: *sender, record });
     }
 
-    pub(super) fn heartbeat(&mut self, sender: &Sender, slots: u32, echo: u64, runs: &[TaskRun]) {
+    pub(super) fn heartbeat(
+        &mut self,
+        sender: &Sender,
+        slots: u32,
+        echo: u64,
+        ranges: &[AttemptRange],
+    ) {
         let heartbeat = WorkerHeartbeat { deal_echo: echo, ..self.beat(sender, slots) };
-        self.receive_from_worker(sender, &encode(&heartbeat, &[bytes_of(runs)]));
+        self.receive_from_worker(sender, &encode(&heartbeat, &[bytes_of(ranges)]));
     }
 
     /// Returns the heartbeat of a worker in group 1 that accepts tasks and has seen no dispatch.
@@ -487,24 +495,24 @@ impl Scene {
         })
     }
 
-    pub(super) fn free(&mut self, sender: &Sender, busy_us: u64, runs: &[TaskRun]) {
+    pub(super) fn free(&mut self, sender: &Sender, busy_us: u64, ranges: &[AttemptRange]) {
         let free = TaskFree { busy_us, ..TaskFree::default() };
-        let done = |run: &TaskRun| match TaskState::from_wire(run.state) {
-            Some(TaskState::Running) => TaskRun { state: TaskState::Done.to_wire(), ..*run },
-            _ => *run,
+        let done = |range: &AttemptRange| match TaskState::from_wire(range.state) {
+            Some(TaskState::Running) => AttemptRange { state: TaskState::Done.to_wire(), ..*range },
+            _ => *range,
         };
-        let runs: Vec<TaskRun> = runs.iter().map(done).collect();
-        self.receive_from_worker(sender, &encode(&free, &[bytes_of(&runs)]));
+        let ranges: Vec<AttemptRange> = ranges.iter().map(done).collect();
+        self.receive_from_worker(sender, &encode(&free, &[bytes_of(&ranges)]));
     }
 
-    pub(super) fn settled(&mut self, sender: &Sender, runs: &[TaskRun], verdict: Verdict) {
-        let judged = |run: &TaskRun| TaskRun { state: verdict.to_wire(), ..*run };
-        let runs: Vec<TaskRun> = runs.iter().map(judged).collect();
-        self.receive_from_worker(sender, &encode(&TaskSettled::default(), &[bytes_of(&runs)]));
+    pub(super) fn settled(&mut self, sender: &Sender, ranges: &[AttemptRange], verdict: Verdict) {
+        let judged = |range: &AttemptRange| AttemptRange { state: verdict.to_wire(), ..*range };
+        let ranges: Vec<AttemptRange> = ranges.iter().map(judged).collect();
+        self.receive_from_worker(sender, &encode(&TaskSettled::default(), &[bytes_of(&ranges)]));
     }
 
-    pub(super) fn returned(&mut self, sender: &Sender, runs: &[TaskRun]) {
-        self.receive_from_worker(sender, &encode(&TaskReturned::default(), &[bytes_of(runs)]));
+    pub(super) fn returned(&mut self, sender: &Sender, ranges: &[AttemptRange]) {
+        self.receive_from_worker(sender, &encode(&TaskReturned::default(), &[bytes_of(ranges)]));
     }
 
     /// Returns the dispatches since the last call.
@@ -531,14 +539,14 @@ impl Scene {
     }
 
     /// Returns the orders sent to a worker since the last call.
-    pub(super) fn orders(&mut self, worker: &Sender) -> Vec<TaskRun> {
+    pub(super) fn orders(&mut self, worker: &Sender) -> Vec<AttemptRange> {
         let mut orders = Vec::new();
         for effect in &self.effects {
             if let NetworkEffect::Send { to, record } = effect
                 && *to == worker.peer
                 && record[0] == WorkerHeartbeatReply::TYPE
             {
-                orders.extend(runs_in::<WorkerHeartbeatReply>(record));
+                orders.extend(ranges_in::<WorkerHeartbeatReply>(record));
             }
         }
         self.forget::<WorkerHeartbeatReply>();
@@ -546,10 +554,10 @@ impl Scene {
     }
 
     /// Returns the recall sent since the last call.
-    pub(super) fn recall(&mut self) -> Option<(NodeId, Vec<TaskRun>)> {
+    pub(super) fn recall(&mut self) -> Option<(NodeId, Vec<AttemptRange>)> {
         let found = self.effects.iter().find_map(|effect| match effect {
             NetworkEffect::Send { to, record } if record[0] == TaskRecall::TYPE => {
-                Some((self.door.node_of(*to), runs_in::<TaskRecall>(record)))
+                Some((self.door.node_of(*to), ranges_in::<TaskRecall>(record)))
             }
             _ => None,
         });

@@ -19,8 +19,8 @@ fn with_straggler(factor: u32) -> (Scene, [Sender; 3], u64) {
     scene.feed(10, &[grant(JOB, 6, 0..3)], &[record]);
     let attempt = scene.dispatches()[0].attempt;
     for (task, worker) in (1..).zip(&workers[1..]) {
-        scene.free(worker, 1_000_000, &[run(JOB, task..task + 1, attempt)]);
-        scene.settled(worker, &[run(JOB, task..task + 1, attempt)], Verdict::Final);
+        scene.free(worker, 1_000_000, &[range(JOB, task..task + 1, attempt)]);
+        scene.settled(worker, &[range(JOB, task..task + 1, attempt)], Verdict::Final);
     }
     (scene, workers, attempt)
 }
@@ -29,7 +29,7 @@ fn with_straggler(factor: u32) -> (Scene, [Sender; 3], u64) {
 fn run_for(scene: &mut Scene, seconds: u32, workers: &[Sender; 3], attempts: [Option<u64>; 3]) {
     for _ in 0..seconds {
         for (worker, attempt) in workers.iter().zip(attempts) {
-            scene.heartbeat(worker, 1, 0, attempt.map(|it| run(JOB, 0..1, it)).as_slice());
+            scene.heartbeat(worker, 1, 0, attempt.map(|it| range(JOB, 0..1, it)).as_slice());
         }
         scene.wait_renewing(Duration::from_secs(1));
     }
@@ -49,7 +49,7 @@ fn a_straggler_gets_one_second_attempt_and_either_winner_ends_the_other() {
         let attempts = [first, second.attempt];
         run_for(&mut scene, 20, &workers, [Some(first), Some(second.attempt), None]);
         assert_eq!((scene.dispatches(), scene.balancer.counters().kill_orders), (vec![], 0));
-        scene.settled(&workers[winner], &[run(JOB, 0..1, attempts[winner])], Verdict::Final);
+        scene.settled(&workers[winner], &[range(JOB, 0..1, attempts[winner])], Verdict::Final);
         let orders = scene.orders(&workers[1 - winner]);
         assert!(
             orders
@@ -74,18 +74,18 @@ fn a_second_attempt_waits_for_the_first_unless_its_worker_stays_silent() {
         let (mut held, mut seconds) = (Vec::new(), Vec::new());
         for at in 0..50 {
             if returns && (10..45).contains(&at) {
-                scene.heartbeat(&first, 1, 0, &[run(JOB, 0..1, attempt)]);
+                scene.heartbeat(&first, 1, 0, &[range(JOB, 0..1, attempt)]);
             } else if returns && at >= 45 {
                 scene.heartbeat(&first, 1, 0, &[]);
             }
             scene.heartbeat(&second, 1, 0, &held);
             scene.wait_renewing(Duration::from_secs(1));
-            if let Some((request, _, runs)) =
-                scene.asked_with_runs::<proto::messages::node::RunsLost>()
+            if let Some((request, _, ranges)) =
+                scene.asked_with_ranges::<proto::messages::node::RangesLost>()
             {
-                scene.outcomes(request, &runs);
+                scene.outcomes(request, &ranges);
             }
-            held.extend(scene.dispatches().iter().map(|it| run(JOB, 0..1, it.attempt)));
+            held.extend(scene.dispatches().iter().map(|it| range(JOB, 0..1, it.attempt)));
             if scene.orders(&second).iter().any(|it| it.state == Order::Wait.to_wire()) {
                 seconds.push(at);
             }

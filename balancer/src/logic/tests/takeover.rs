@@ -2,24 +2,24 @@
 
 use node::logic::network::{NetworkEffect, Sender};
 use proto::ids::JobId;
-use proto::messages::node::{RunsLost, WorkersSilent};
-use proto::messages::task::{TaskRun, WorkerHeartbeat, WorkerHeartbeatReply};
+use proto::messages::node::{RangesLost, WorkersSilent};
+use proto::messages::task::{AttemptRange, WorkerHeartbeat, WorkerHeartbeatReply};
 use proto::record::encode;
 use proto::status::{FeedKind, Reason, Verdict};
 use proto::time::Duration;
 use proto::wire::bytes_of;
 
-use super::scene::{Scene, grant, in_place_job_record, job_record, read, run, tasks_of};
+use super::scene::{Scene, grant, in_place_job_record, job_record, range, read, tasks_of};
 
 const JOB: JobId = JobId(0x0b);
 const OTHER: JobId = JobId(0x0c);
 const TASKS: u64 = 100_000;
 
-/// Ends and settles runs on a worker, at 1 ms per task.
-fn settle(scene: &mut Scene, worker: &Sender, runs: &[TaskRun]) {
-    let count: u64 = runs.iter().map(|run| run.task_count).sum();
-    scene.free(worker, count * 1_000, runs);
-    scene.settled(worker, runs, Verdict::Final);
+/// Ends and settles ranges on a worker, at 1 ms per task.
+fn settle(scene: &mut Scene, worker: &Sender, ranges: &[AttemptRange]) {
+    let count: u64 = ranges.iter().map(|range| range.task_count).sum();
+    scene.free(worker, count * 1_000, ranges);
+    scene.settled(worker, ranges, Verdict::Final);
 }
 
 /// An auxiliary that has read the feed.
@@ -33,7 +33,7 @@ fn auxiliary() -> Scene {
 fn a_new_primary_announces_its_epoch_and_dispatches_once_the_workers_have_answered() {
     let mut scene = auxiliary();
     let worker = scene.worker(1, 1);
-    let held = [run(JOB, 490..491, (1 << 32) | 1)];
+    let held = [range(JOB, 490..491, (1 << 32) | 1)];
     scene.lists(&worker, 1, &held);
     (scene.is_primary, scene.epoch, scene.feed_index, scene.worker_count) = (1, 2, 10, 1);
     scene.effects.clear();
@@ -47,11 +47,11 @@ fn a_new_primary_announces_its_epoch_and_dispatches_once_the_workers_have_answer
     assert_eq!(epochs.collect::<Vec<u64>>(), [2], "sent once, without a heartbeat");
     assert!(scene.dispatches().is_empty());
     scene.lists(&worker, 2, &held);
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a query");
-    let asked: Vec<(u64, u64)> = runs.iter().map(|it| (it.first_task, it.task_count)).collect();
+    let (request, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a query");
+    let asked: Vec<(u64, u64)> = ranges.iter().map(|it| (it.first_task, it.task_count)).collect();
     assert_eq!(asked, [(0, 490), (491, TASKS - 491)]);
     // Only one of these tasks has no outcome.
-    scene.outcomes(request, &[run(JOB, 77..78, 0)]);
+    scene.outcomes(request, &[range(JOB, 77..78, 0)]);
     let dispatches = scene.dispatches();
     assert_eq!((tasks_of(&dispatches), dispatches[0].attempt >> 32), (vec![(77, 78)], 2));
     assert_eq!(scene.explain(JOB, 100), Some(Reason::Finished));
@@ -59,16 +59,16 @@ fn a_new_primary_announces_its_epoch_and_dispatches_once_the_workers_have_answer
 
 impl Scene {
     /// Sends, 1 ms later, the inventory of a worker that has seen `epoch`.
-    fn lists(&mut self, worker: &Sender, epoch: u64, runs: &[TaskRun]) {
+    fn lists(&mut self, worker: &Sender, epoch: u64, ranges: &[AttemptRange]) {
         self.wait(Duration::from_millis(1));
         let beat = WorkerHeartbeat { epoch, ..self.beat(worker, 2) };
-        self.receive_from_worker(worker, &encode(&beat, &[bytes_of(runs)]));
+        self.receive_from_worker(worker, &encode(&beat, &[bytes_of(ranges)]));
     }
 
-    /// Returns the runs of the outstanding query, each as its first task and task count.
+    /// Returns the ranges of the outstanding query, each as its first task and task count.
     fn doubted(&mut self) -> Option<Vec<(u64, u64)>> {
-        let (_, _, runs) = self.asked_with_runs::<RunsLost>()?;
-        Some(runs.iter().map(|run| (run.first_task, run.task_count)).collect())
+        let (_, _, ranges) = self.asked_with_ranges::<RangesLost>()?;
+        Some(ranges.iter().map(|range| (range.first_task, range.task_count)).collect())
     }
 }
 
@@ -76,7 +76,7 @@ impl Scene {
 fn the_grace_period_ends_when_all_workers_have_sent_inventories() {
     let mut scene = auxiliary();
     let (one, other) = (scene.worker(1, 1), scene.worker(2, 1));
-    let held = [run(JOB, 3..5, (1 << 32) | 1)];
+    let held = [range(JOB, 3..5, (1 << 32) | 1)];
     scene.lists(&one, 1, &held);
     scene.lists(&other, 1, &[]);
     (scene.is_primary, scene.epoch, scene.feed_index) = (1, 2, 10);
@@ -181,7 +181,7 @@ fn a_second_promotion_in_one_epoch_puts_tasks_in_doubt_again() {
         scene.is_primary = 1;
         scene.wait_renewing(Duration::from_millis(300));
         assert!(scene.balancer.is_primary(scene.now));
-        settle(&mut scene, &worker, &[run(OTHER, dispatch.tasks, dispatch.attempt)]);
+        settle(&mut scene, &worker, &[range(OTHER, dispatch.tasks, dispatch.attempt)]);
         assert!(scene.dispatches().is_empty(), "every task may have been dispatched before");
     }
 }
@@ -202,7 +202,7 @@ fn a_lagging_master_cannot_revoke_a_newer_seat() {
     assert!(scene.balancer.is_primary(scene.now), "the lease of epoch 2 holds");
     scene.wait_renewing(Duration::from_millis(300));
     assert_eq!(scene.balancer.counters().promotions, 1);
-    settle(&mut scene, &worker, &[run(OTHER, dispatch.tasks, dispatch.attempt)]);
+    settle(&mut scene, &worker, &[range(OTHER, dispatch.tasks, dispatch.attempt)]);
     assert_eq!(scene.dispatches()[0].tasks.start, 2);
 }
 
@@ -234,7 +234,7 @@ fn the_grace_period_begins_when_the_feed_has_been_read() {
     // The leader dies between the pages.
     scene.pull();
     let worker = scene.worker(1, 1);
-    let held = [run(JOB, 0..2, (1 << 32) | 1)];
+    let held = [range(JOB, 0..2, (1 << 32) | 1)];
     for _ in 0..8 {
         scene.wait_renewing(Duration::from_millis(500));
         scene.heartbeat(&worker, 4, 0, &held);
@@ -250,8 +250,8 @@ fn the_grace_period_begins_when_the_feed_has_been_read() {
         scene.wait_renewing(Duration::from_millis(500));
         scene.heartbeat(&worker, 4, 0, &held);
     }
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    scene.outcomes(request, &runs);
+    let (request, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a question");
+    scene.outcomes(request, &ranges);
     assert_eq!(
         scene.dispatches().iter().map(|dispatch| dispatch.count()).sum::<u64>(),
         2,
@@ -288,7 +288,7 @@ fn a_primary_that_resumes_after_a_stall_becomes_the_auxiliary() {
     let dispatch = scene.dispatches().remove(0);
     // The primary was stalled, and its first event afterwards is a freed slot.
     scene.now += Duration::from_secs(10);
-    settle(&mut scene, &worker, &[run(JOB, dispatch.tasks, dispatch.attempt)]);
+    settle(&mut scene, &worker, &[range(JOB, dispatch.tasks, dispatch.attempt)]);
     assert!(scene.dispatches().is_empty());
     (scene.is_primary, scene.epoch) = (0, 2);
     scene.wait_renewing(Duration::from_millis(300));
@@ -325,8 +325,8 @@ fn only_tasks_in_place_wait_for_an_unheard_worker_and_a_new_one_does_not_count_f
     let new = scene.worker(2, 1);
     scene.lists(&new, 2, &[]);
     scene.worker_count = 2;
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a query");
-    assert!(runs.iter().all(|run| run.job_uuid == JOB.to_wire()));
+    let (request, _, ranges) = scene.asked_with_ranges::<RangesLost>().expect("a query");
+    assert!(ranges.iter().all(|range| range.job_uuid == JOB.to_wire()));
     scene.outcomes(request, &[]);
     for _ in 0..20 {
         scene.wait_renewing(Duration::from_millis(500));
@@ -339,7 +339,7 @@ fn only_tasks_in_place_wait_for_an_unheard_worker_and_a_new_one_does_not_count_f
     }
     assert_eq!(scene.doubted(), None);
     let paused = scene.worker(1, 1);
-    scene.lists(&paused, 1, &[run(OTHER, 0..1, (1 << 32) | 1)]);
+    scene.lists(&paused, 1, &[range(OTHER, 0..1, (1 << 32) | 1)]);
     scene.wait_renewing(Duration::from_millis(600));
     assert_eq!(scene.doubted(), Some(vec![(1, 1)]));
 }

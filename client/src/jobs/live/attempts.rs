@@ -54,9 +54,9 @@ impl Client {
             let attempt = log.attempt;
             let number = log.number;
             let segment = log.segment_uuid.into();
-            let run = tasks.start.max(log.first_task)
+            let range = tasks.start.max(log.first_task)
                 ..tasks.end.min(log.first_task.saturating_add(log.task_count));
-            all.extend(run.map(|task| Attempt {
+            all.extend(range.map(|task| Attempt {
                 task: TaskIndex(task),
                 attempt,
                 number,

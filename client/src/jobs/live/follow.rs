@@ -16,7 +16,7 @@ use super::{WorkerPlace, Workers};
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::jobs::watch::{Interest, Watch};
-use crate::logic::answers::OutcomeRun;
+use crate::logic::answers::OutcomeRange;
 use crate::logic::live::{Chunk, OutputEvent, Position};
 
 /// The pauses between polls, which double while nothing arrives: the initial value, the maximum for
@@ -227,10 +227,10 @@ impl TaskFollow<'_> {
         // The order matters: the next search finds a task that ends between the two queries, and a
         // result that existed at the first query is never missed.
         let page = self.workers.client.outcomes(self.job, self.task.0, 1)?;
-        let run = page.items.into_iter().find(|run| run.tasks.contains(&self.task.0));
-        let run = run.ok_or(ClientError::NoTask { job: self.job, task: self.task })?;
-        if matches!(run.state, TaskState::Done | TaskState::Failed | TaskState::Cancelled) {
-            self.stage = Stage::Recorded(self.find_recorded(&run)?);
+        let range = page.items.into_iter().find(|range| range.tasks.contains(&self.task.0));
+        let range = range.ok_or(ClientError::NoTask { job: self.job, task: self.task })?;
+        if matches!(range.state, TaskState::Done | TaskState::Failed | TaskState::Cancelled) {
+            self.stage = Stage::Recorded(self.find_recorded(&range)?);
             return Ok(true);
         }
         let found = self.workers.find(self.job, self.task, from_attempt)?;
@@ -273,9 +273,9 @@ impl TaskFollow<'_> {
         pulled
     }
 
-    fn find_recorded(&self, run: &OutcomeRun) -> Result<Unread, ClientError> {
+    fn find_recorded(&self, range: &OutcomeRange) -> Result<Unread, ClientError> {
         let client = self.workers.client;
-        let printed = match run.state {
+        let printed = match range.state {
             TaskState::Cancelled => None,
             // The masters record the location of the output together with the result.
             _ => client.outputs(self.job, self.task.0..self.task.0 + 1).next_task()?,
@@ -283,7 +283,7 @@ impl TaskFollow<'_> {
         let (attempt, outputs) = printed.map(|it| (it.attempt, it.outputs)).unwrap_or_default();
         let is_stream = |it: &Output| matches!(it.kind, OutputKind::Stdout | OutputKind::Stderr);
         let streams = outputs.into_iter().filter(is_stream).collect();
-        let OutcomeRun { state, exit_code, cause, .. } = *run;
+        let OutcomeRange { state, exit_code, cause, .. } = *range;
         Ok(Unread { attempt, streams, offset: 0, ended: TaskEnded { state, exit_code, cause } })
     }
 

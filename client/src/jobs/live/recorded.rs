@@ -22,7 +22,7 @@ pub struct JobLogs<'a> {
     client: &'a Client,
     listed: SegmentMap,
     segments: SegmentCache<Printed>,
-    /// The runs that were found but not returned yet, in task order.
+    /// The ranges that were found but not returned yet, in task order.
     waiting: VecDeque<(Range<u64>, FileId)>,
 }
 

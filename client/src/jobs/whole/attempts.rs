@@ -36,7 +36,8 @@ impl Client {
         let mut in_earlier_parts = 0;
         for part in whole.parts() {
             let Some(position) = part.position(task.0) else { continue };
-            let Some(run) = self.outcomes(part.id(), position, 1)?.items.into_iter().next() else {
+            let Some(range) = self.outcomes(part.id(), position, 1)?.items.into_iter().next()
+            else {
                 continue;
             };
             let stored = |label, other| StoredAttempt {
@@ -49,7 +50,7 @@ impl Client {
             for other in self.other_attempts(part.id(), position..position + 1)? {
                 let number = in_earlier_parts + other.number;
                 let is_counted =
-                    other.number <= run.earlier_attempts || run.state == TaskState::Cancelled;
+                    other.number <= range.earlier_attempts || range.state == TaskState::Cancelled;
                 let label = if is_counted && number > last_number {
                     number.to_string()
                 } else {
@@ -58,8 +59,8 @@ impl Client {
                 last_number = last_number.max(number);
                 all.push(stored(label, Some(other)));
             }
-            in_earlier_parts += run.earlier_attempts + 1;
-            if matches!(run.state, TaskState::Done | TaskState::Failed) {
+            in_earlier_parts += range.earlier_attempts + 1;
+            if matches!(range.state, TaskState::Done | TaskState::Failed) {
                 all.push(stored(in_earlier_parts.to_string(), None));
             }
         }

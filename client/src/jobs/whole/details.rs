@@ -56,7 +56,7 @@ impl Client {
     pub(super) fn overtaken_tasks(&self, job: JobId) -> Result<Vec<Range<u64>>, ClientError> {
         let mut all: Vec<Range<u64>> = Vec::new();
         loop {
-            let page = self.details_from(job, all.last().map_or(0, |run| run.end))?.overtaken;
+            let page = self.details_from(job, all.last().map_or(0, |range| range.end))?.overtaken;
             let is_last = page.len() < TaskRange::PER_REQUEST;
             all.extend(page);
             if is_last {

@@ -229,10 +229,10 @@ impl Client {
     fn mixture(&self, whole: &Lineage) -> Result<Option<String>, ClientError> {
         let versions = if whole.has_retries() { self.versions(whole)? } else { Vec::new() };
         let mut counts = BTreeMap::<u32, u64>::new();
-        for (run, part) in
-            whole.outcomes(0..u64::MAX).filter(|(run, _)| run.state == TaskState::Done)
+        for (range, part) in
+            whole.outcomes(0..u64::MAX).filter(|(range, _)| range.state == TaskState::Done)
         {
-            *counts.entry(versions[part]).or_default() += run.tasks.end - run.tasks.start;
+            *counts.entry(versions[part]).or_default() += range.tasks.end - range.tasks.start;
         }
         let each = counts
             .iter()
@@ -276,7 +276,7 @@ impl Tally {
 
 /// Returns the tasks of one part's sample that still count, by their numbers in the whole job.
 fn counted_tasks(whole: &Lineage, position: usize, sample: &[Range<u64>]) -> Vec<Range<u64>> {
-    let counted = sample.iter().filter_map(|run| whole.counted_number(position, run.start));
+    let counted = sample.iter().filter_map(|range| whole.counted_number(position, range.start));
     counted.map(|task| task..task + 1).collect()
 }
 

@@ -13,7 +13,7 @@ use proto::status::TaskState;
 
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::answers::OutcomeRun;
+use crate::logic::answers::OutcomeRange;
 use crate::logic::whole::{Lineage, Part};
 use crate::results::accounting::Accounting;
 use crate::results::output_paths::OutputAt;
@@ -23,12 +23,13 @@ impl Client {
     pub fn tasks_in(
         &self,
         whole: &Lineage,
-        is_chosen: &dyn Fn(&OutcomeRun) -> bool,
+        is_chosen: &dyn Fn(&OutcomeRange) -> bool,
     ) -> Result<Vec<Range<u64>>, ClientError> {
         let mut tasks = Vec::new();
-        let visit = |run: OutcomeRun| _ = is_chosen(&run).then(|| push(&mut tasks, run.tasks));
+        let visit =
+            |range: OutcomeRange| _ = is_chosen(&range).then(|| push(&mut tasks, range.tasks));
         match whole.has_retries() {
-            true => whole.outcomes(0..u64::MAX).map(|(run, _)| run).for_each(visit),
+            true => whole.outcomes(0..u64::MAX).map(|(range, _)| range).for_each(visit),
             false => self.each_outcome(whole.id(), visit)?,
         }
         Ok(tasks)
@@ -105,12 +106,13 @@ impl Client {
         }
         let cell = |first: u64| {
             let mut cell = MapCell::default();
-            for (run, part) in whole.outcomes(first..first.saturating_add(cell_tasks)) {
-                let count_if = |is_so: bool| u64::from(is_so) * (run.tasks.end - run.tasks.start);
-                let is_repeated = part > 0 || run.earlier_attempts > 0;
-                cell.done_count += count_if(run.state == TaskState::Done);
-                cell.failed_count += count_if(run.state == TaskState::Failed);
-                cell.repeated_count += count_if(run.state != TaskState::Queued && is_repeated);
+            for (range, part) in whole.outcomes(first..first.saturating_add(cell_tasks)) {
+                let count_if =
+                    |is_so: bool| u64::from(is_so) * (range.tasks.end - range.tasks.start);
+                let is_repeated = part > 0 || range.earlier_attempts > 0;
+                cell.done_count += count_if(range.state == TaskState::Done);
+                cell.failed_count += count_if(range.state == TaskState::Failed);
+                cell.repeated_count += count_if(range.state != TaskState::Queued && is_repeated);
             }
             cell
         };
@@ -127,16 +129,17 @@ impl Client {
             return self.failure_counts(whole.id(), sample_count);
         }
         let mut groups = BTreeMap::<_, (u64, Vec<Range<u64>>)>::new();
-        for (run, _) in
-            whole.outcomes(0..u64::MAX).filter(|(run, _)| run.state == TaskState::Failed)
+        for (range, _) in
+            whole.outcomes(0..u64::MAX).filter(|(range, _)| range.state == TaskState::Failed)
         {
-            let (count, runs) = groups.entry((run.exit_code, run.cause.to_wire())).or_default();
-            *count += run.tasks.end - run.tasks.start;
-            runs.push(run.tasks);
+            let (count, ranges) =
+                groups.entry((range.exit_code, range.cause.to_wire())).or_default();
+            *count += range.tasks.end - range.tasks.start;
+            ranges.push(range.tasks);
         }
         let share = u64::from(sample_count).div_ceil(groups.len().max(1) as u64).max(1);
-        let groups = groups.into_iter().map(|((exit_code, cause), (task_count, runs))| {
-            let tasks = Numbering::of(runs);
+        let groups = groups.into_iter().map(|((exit_code, cause), (task_count, ranges))| {
+            let tasks = Numbering::of(ranges);
             let count = share.min(task_count);
             let samples = (0..count).filter_map(|at| tasks.number(at * task_count / count));
             (

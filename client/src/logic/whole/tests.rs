@@ -15,7 +15,7 @@ const STATES: [TaskState; 4] =
 fn part(at: usize, tasks: &BTreeMap<u64, TaskState>) -> Part {
     let (job_uuid, task_count) = (JobId(at as u128).to_wire(), tasks.len() as u64);
     let status = encode(&JobStatus { job_uuid, task_count, ..JobStatus::default() }, &[b"", b""]);
-    let run = |(&task, &state): (&u64, &TaskState)| OutcomeRun {
+    let range = |(&task, &state): (&u64, &TaskState)| OutcomeRange {
         tasks: task..task + 1,
         state,
         cause: Cause::None,
@@ -24,7 +24,7 @@ fn part(at: usize, tasks: &BTreeMap<u64, TaskState>) -> Part {
     };
     Part {
         numbering: Numbering::of(tasks.keys().map(|it| *it..it + 1)).into(),
-        outcomes: tasks.iter().map(run).collect(),
+        outcomes: tasks.iter().map(range).collect(),
         ..Part::new(read_job(&Record::first(&status).unwrap()).unwrap(), PartEntry::default())
     }
 }

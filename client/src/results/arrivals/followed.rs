@@ -32,11 +32,11 @@ pub(super) struct Followed {
     has_ended: bool,
     /// The tasks that have no segment yet.
     open: RangeSet,
-    /// The ends of the runs that the reader has named. Between two, it may turn to another job.
+    /// The ends of the ranges that the reader has named. Between two, it may turn to another job.
     given_ends: BTreeSet<u64>,
-    /// The ends and segments of the other runs, by their first tasks.
+    /// The ends and segments of the other ranges, by their first tasks.
     found: BTreeMap<u64, (u64, FileId)>,
-    /// The number of runs in `found` for each segment.
+    /// The number of ranges in `found` for each segment.
     run_counts: BTreeMap<FileId, usize>,
     segments: SegmentCache<Vec<TaskOutputs>>,
 }
@@ -44,14 +44,14 @@ pub(super) struct Followed {
 impl Followed {
     pub(super) fn new(job: JobId, tasks: &[Range<u64>], in_order: bool) -> Followed {
         // Tasks that no job can have arrive at its end, and need no list of its segments.
-        let needs_segments = tasks.iter().any(|run| run.start < TASKS_PER_JOB);
+        let needs_segments = tasks.iter().any(|range| range.start < TASKS_PER_JOB);
         let interest = if needs_segments { Interest::Segments } else { Interest::End };
         Followed {
             known: WatchedJob { ended_count: u64::MAX, ..watched(job, interest) },
             in_order,
             has_ended: false,
             open: tasks.iter().cloned().collect(),
-            given_ends: tasks.iter().map(|run| run.end).collect(),
+            given_ends: tasks.iter().map(|range| range.end).collect(),
             found: BTreeMap::new(),
             run_counts: BTreeMap::new(),
             segments: SegmentCache::new(job),
@@ -96,9 +96,9 @@ impl Followed {
 
     /// Moves the tasks of a segment from `open` to `found`.
     fn place(&mut self, SegmentTasks { segment, tasks }: &SegmentTasks) {
-        for run in self.open.within(tasks) {
-            self.found.insert(run.start, (run.end, *segment));
-            self.open.remove(run);
+        for range in self.open.within(tasks) {
+            self.found.insert(range.start, (range.end, *segment));
+            self.open.remove(range);
             *self.run_counts.entry(*segment).or_default() += 1;
         }
     }

@@ -140,7 +140,7 @@ impl Client {
         cut: &mut CutStreams,
         visit: &mut dyn FnMut(u64, Vec<Output>) -> Result<(), ClientError>,
     ) -> Result<(), ClientError> {
-        let done = self.tasks_in(lineage, &|run| run.state == TaskState::Done)?;
+        let done = self.tasks_in(lineage, &|range| range.state == TaskState::Done)?;
         let mut outputs = self.outputs_in(lineage, &done);
         let mut silent = RangeSet::from_iter(done.iter().cloned());
         while let Some((task, files)) = outputs.next_files()? {

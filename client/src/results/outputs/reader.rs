@@ -154,19 +154,19 @@ impl State {
     }
 
     fn state_of(&self, client: &Client, task: u64) -> Result<TaskState, ClientError> {
-        let run = match self.whole.outcomes(task..task + 1).next() {
-            Some((run, _)) => Some(run),
+        let range = match self.whole.outcomes(task..task + 1).next() {
+            Some((range, _)) => Some(range),
             None if self.whole.summary().state == JobState::Done => return Ok(TaskState::Done),
             None => client.outcomes(self.whole.id(), task, 1)?.items.pop(),
         };
-        Ok(run.map_or(TaskState::Queued, |run| run.state))
+        Ok(range.map_or(TaskState::Queued, |range| range.state))
     }
 }
 
 impl Segments {
     fn of(&self, task: u64) -> Option<FileId> {
-        let listed = self.listed.get(self.listed.partition_point(|(run, _)| run.end <= task));
-        listed.filter(|(run, _)| run.contains(&task)).map(|it| it.1)
+        let listed = self.listed.get(self.listed.partition_point(|(range, _)| range.end <= task));
+        listed.filter(|(range, _)| range.contains(&task)).map(|it| it.1)
     }
 
     /// Returns `None` if no segment is known for the task.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use node::logic::network::{Peer, Sender};
 use proto::ids::{JobId, LogIndex, NodeId};
-use proto::messages::task::TaskRun;
+use proto::messages::task::AttemptRange;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
@@ -70,18 +70,18 @@ const COUNT_LIFE: Duration = Duration::from_secs(3);
 /// leader, with the time of the report.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Running {
-    groups: BTreeMap<u64, (Instant, BTreeMap<JobId, TaskRun>)>,
+    groups: BTreeMap<u64, (Instant, BTreeMap<JobId, AttemptRange>)>,
 }
 
 impl Running {
     /// Stores the counts of a group. Returns false if the group had no running tasks and still has
     /// none.
-    pub(crate) fn reported(&mut self, now: Instant, group: u64, running: &[TaskRun]) -> bool {
+    pub(crate) fn reported(&mut self, now: Instant, group: u64, running: &[AttemptRange]) -> bool {
         self.groups.retain(|_, (since, _)| now < *since + COUNT_LIFE);
         if running.is_empty() {
             return self.groups.remove(&group).is_some();
         }
-        let counts = running.iter().map(|run| (run.job_uuid.into(), *run));
+        let counts = running.iter().map(|range| (range.job_uuid.into(), *range));
         self.groups.insert(group, (now, counts.collect()));
         true
     }
@@ -96,7 +96,7 @@ impl Running {
         self.sum(now, job, |it| it.first_task)
     }
 
-    fn sum(&self, now: Instant, job: JobId, count: fn(&TaskRun) -> u64) -> u64 {
+    fn sum(&self, now: Instant, job: JobId, count: fn(&AttemptRange) -> u64) -> u64 {
         let fresh = self.groups.values().filter(|(since, _)| now < *since + COUNT_LIFE);
         fresh.filter_map(|(_, counts)| counts.get(&job).map(count)).fold(0, u64::saturating_add)
     }
@@ -126,7 +126,7 @@ mod tests {
     fn counts_of_a_group_expire_when_it_stops_reporting() {
         let mut running = Running::default();
         let counts = |task_count| {
-            [TaskRun { job_uuid: JobId(5).to_wire(), task_count, ..TaskRun::default() }]
+            [AttemptRange { job_uuid: JobId(5).to_wire(), task_count, ..AttemptRange::default() }]
         };
         running.reported(Instant(0), 1, &counts(3));
         running.reported(Instant(1), 2, &counts(4));

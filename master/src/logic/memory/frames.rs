@@ -9,13 +9,13 @@ use node::logic::network::{Peer, Sender};
 use node::logic::pace::{FRAMES_PER_S, paced};
 use proto::ids::{FileId, Incarnation};
 use proto::limits;
-use proto::messages::task::{TaskRun, WorkerSegment, WorkerStatus};
+use proto::messages::task::{AttemptRange, WorkerSegment, WorkerStatus};
 use proto::record::{Message, Record, RecordError};
 use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 use proto::wire::items_of;
 
-use crate::logic::replicated::applying::commands::{ReportedRun, ReportedSegment};
+use crate::logic::replicated::applying::commands::{ReportedRange, ReportedSegment};
 use crate::logic::replicated::applying::notices::Notices;
 
 /// The maximum number of records in one frame.
@@ -28,7 +28,7 @@ const BURST: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StatusFrame {
     pub(crate) number: u64,
-    pub(crate) runs: Vec<ReportedRun>,
+    pub(crate) ranges: Vec<ReportedRange>,
     pub(crate) segments: Vec<ReportedSegment>,
 }
 
@@ -60,23 +60,25 @@ impl Frames {
     ) -> Result<Option<StatusFrame>, RecordError> {
         let before = self.partial.remove(&sender.peer);
         let wrong = |field| RecordError::Value { message_type: record.message_type(), field };
-        let mut run = None;
+        let mut range = None;
         let mut segment = None;
         let (incarnation, number, position, count) = match record.message_type() {
             WorkerStatus::TYPE => {
                 let status = record.read::<WorkerStatus>()?;
-                run = Some(reported_run(&status).ok_or_else(|| wrong("state"))?);
+                range = Some(reported_range(&status).ok_or_else(|| wrong("state"))?);
                 (status.worker_incarnation, status.frame, status.frame_position, status.frame_count)
             }
             _ => {
-                let (message, [runs]) = record.open::<WorkerSegment, 1>()?;
-                let runs = items_of::<TaskRun>(runs).ok_or_else(|| wrong("runs"))?;
-                let runs: Option<Vec<_>> =
-                    runs.iter().map(|run| Some((run.job_uuid.into(), range_of(run)?))).collect();
+                let (message, [ranges]) = record.open::<WorkerSegment, 1>()?;
+                let ranges = items_of::<AttemptRange>(ranges).ok_or_else(|| wrong("ranges"))?;
+                let ranges: Option<Vec<_>> = ranges
+                    .iter()
+                    .map(|range| Some((range.job_uuid.into(), range_of(range)?)))
+                    .collect();
                 let file: FileId = message.segment_uuid.into();
-                let runs = runs.ok_or_else(|| wrong("runs"))?;
+                let ranges = ranges.ok_or_else(|| wrong("ranges"))?;
                 let stored_round = message.stored_round;
-                segment = Some(ReportedSegment { file, runs, stored_round });
+                segment = Some(ReportedSegment { file, ranges, stored_round });
                 (
                     message.worker_incarnation,
                     message.frame,
@@ -101,7 +103,7 @@ impl Frames {
             return Ok(None);
         }
         partial.next += 1;
-        partial.frame.runs.extend(run);
+        partial.frame.ranges.extend(range);
         partial.frame.segments.extend(segment);
         if partial.next == count {
             return Ok(Some(partial.frame));
@@ -125,7 +127,7 @@ impl Frames {
     }
 }
 
-fn reported_run(status: &WorkerStatus) -> Option<ReportedRun> {
+fn reported_range(status: &WorkerStatus) -> Option<ReportedRange> {
     let state = TaskState::from_wire(status.state)?;
     let is_outcome = matches!(
         state,
@@ -142,7 +144,7 @@ fn reported_run(status: &WorkerStatus) -> Option<ReportedRun> {
         (TaskState::Done, _) => (Cause::None, Notices::Present),
         (_, cause) => (cause, Notices::Unknown),
     };
-    (is_outcome && end <= limits::TASKS_PER_JOB).then_some(ReportedRun {
+    (is_outcome && end <= limits::TASKS_PER_JOB).then_some(ReportedRange {
         job: status.job_uuid.into(),
         tasks: status.first_task..end,
         attempt: status.attempt,
@@ -155,25 +157,25 @@ fn reported_run(status: &WorkerStatus) -> Option<ReportedRun> {
     })
 }
 
-fn range_of(run: &TaskRun) -> Option<std::ops::Range<u64>> {
-    let end = run.first_task.checked_add(run.task_count)?;
-    (end <= limits::TASKS_PER_JOB).then_some(run.first_task..end)
+fn range_of(range: &AttemptRange) -> Option<std::ops::Range<u64>> {
+    let end = range.first_task.checked_add(range.task_count)?;
+    (end <= limits::TASKS_PER_JOB).then_some(range.first_task..end)
 }
 
-/// Converts a run from a balancer's report. Returns `None` unless the run is valid and is lost or
+/// Converts a range from a balancer's report. Returns `None` unless the range is valid and is lost or
 /// returned.
-pub(crate) fn lost_run(run: &TaskRun) -> Option<ReportedRun> {
-    let state = TaskState::from_wire(run.state)?;
+pub(crate) fn lost_range(range: &AttemptRange) -> Option<ReportedRange> {
+    let state = TaskState::from_wire(range.state)?;
     let cause = match state {
         TaskState::Lost => Cause::CutOff,
         TaskState::Returned => Cause::None,
         _ => return None,
     };
-    Some(ReportedRun {
+    Some(ReportedRange {
         notices: Notices::Unknown,
-        job: run.job_uuid.into(),
-        tasks: range_of(run)?,
-        attempt: run.attempt,
+        job: range.job_uuid.into(),
+        tasks: range_of(range)?,
+        attempt: range.attempt,
         state,
         exit_code: 0,
         cause,

@@ -48,7 +48,7 @@ pub(crate) enum ExpectedReply {
     Registration { node: NodeId, incarnation: Incarnation },
     /// The reply to a worker's status frame.
     Frame { incarnation: Incarnation, frame: u64 },
-    /// The unfinished runs among those that a balancer reported as lost.
+    /// The unfinished ranges among those that a balancer reported as lost.
     Unfinished,
     /// The renewal of a balancer's lease.
     Lease(PendingRenewal),

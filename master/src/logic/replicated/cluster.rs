@@ -27,17 +27,17 @@ use imbl::{OrdMap, OrdSet};
 use node::logic::ranges::without;
 pub use proto::FORMAT;
 use proto::ids::{JobId, LogIndex};
-use proto::messages::part::{ReuseSubmit, ReusedRun};
+use proto::messages::part::{ReuseSubmit, ReusedRange};
 use proto::name;
 use proto::status::{ErrorCode, JobState, Role, TaskState};
 use serde::{Deserialize, Serialize};
 
 use crate::logic::replicated::applying::commands::{
-    ClientChange, Command, Compare, ReportedRun, ReportedSegment, RequestKey, RingChange, Write,
+    ClientChange, Command, Compare, ReportedRange, ReportedSegment, RequestKey, RingChange, Write,
 };
 use crate::logic::replicated::applying::entry::Entry;
 use crate::logic::replicated::applying::history::History;
-use crate::logic::replicated::applying::output::{AnsweredRun, Output};
+use crate::logic::replicated::applying::output::{AnsweredRange, Output};
 use crate::logic::replicated::applying::sessions::{Admission, Sessions};
 use crate::logic::replicated::coordination::keyspace::Keyspace;
 use crate::logic::replicated::coordination::locks::Locks;
@@ -253,7 +253,7 @@ impl Cluster {
             Command::Introduce(registration, introduction) => {
                 self.introduce(registration, introduction, index)
             }
-            Command::Complete { worker, incarnation, frame, runs, segments } => {
+            Command::Complete { worker, incarnation, frame, ranges, segments } => {
                 if let Some(node) = self.nodes.nodes.get(&worker)
                     && node.registration.incarnation == incarnation
                     && frame <= node.last_frame
@@ -266,11 +266,11 @@ impl Cluster {
                         ),
                     };
                 }
-                let (again, refused) = self.record_runs(&runs, index, log_time_us);
+                let (again, refused) = self.record_ranges(&ranges, index, log_time_us);
                 let mut changed = self.add_segments(segments);
-                changed.extend(runs.iter().filter(|it| !it.segment.is_nil()).map(|it| it.job));
+                changed.extend(ranges.iter().filter(|it| !it.segment.is_nil()).map(|it| it.job));
                 self.begin_merges(&changed, index, log_time_us);
-                let reply = Output::Runs { index, again, refused };
+                let reply = Output::Ranges { index, again, refused };
                 if let Some(node) = self.nodes.nodes.get_mut(&worker)
                     && node.registration.incarnation == incarnation
                 {
@@ -305,9 +305,9 @@ impl Cluster {
                 self.grant_more_of_all(index);
                 Output::Noted
             }
-            Command::RunsLost { runs } => {
-                let (again, refused) = self.record_runs(&runs, index, log_time_us);
-                Output::Runs { index, again, refused }
+            Command::RangesLost { ranges } => {
+                let (again, refused) = self.record_ranges(&ranges, index, log_time_us);
+                Output::Ranges { index, again, refused }
             }
             Command::RingPassed { passes } => {
                 self.rings.pass(&passes);
@@ -545,7 +545,7 @@ impl Cluster {
         id: JobId,
         record: &[u8],
         stored_round: u64,
-        reused: Option<(&ReuseSubmit, &[ReusedRun])>,
+        reused: Option<(&ReuseSubmit, &[ReusedRange])>,
         entry: &Entry,
     ) -> Output {
         let index = entry.index;
@@ -638,51 +638,51 @@ impl Cluster {
         Output::Cancelled { job: id }
     }
 
-    /// Records reported runs. Returns the runs that must be dispatched again, and the runs that
+    /// Records reported ranges. Returns the ranges that must be dispatched again, and the ranges that
     /// already had an outcome.
-    fn record_runs(
+    fn record_ranges(
         &mut self,
-        runs: &[ReportedRun],
+        ranges: &[ReportedRange],
         index: LogIndex,
         log_time_us: u64,
-    ) -> (Vec<AnsweredRun>, Vec<AnsweredRun>) {
+    ) -> (Vec<AnsweredRange>, Vec<AnsweredRange>) {
         let mut again = Vec::new();
         let mut refused = Vec::new();
         let mut retries = BTreeSet::new();
-        for run in runs {
-            let as_lost = self.lost_if_expired(run);
-            let run = as_lost.as_ref().unwrap_or(run);
-            let answer = |tasks| AnsweredRun { job: run.job, tasks, attempt: run.attempt };
-            let open = self.jobs.get(&run.job).filter(|job| !job.state.is_final());
+        for range in ranges {
+            let as_lost = self.lost_if_expired(range);
+            let range = as_lost.as_ref().unwrap_or(range);
+            let answer = |tasks| AnsweredRange { job: range.job, tasks, attempt: range.attempt };
+            let open = self.jobs.get(&range.job).filter(|job| !job.state.is_final());
             let Some(is_held) = open.map(|job| job.is_held) else {
-                self.keep_log(run, &run.tasks, false);
-                refused.push(answer(run.tasks.clone()));
+                self.keep_log(range, &range.tasks, false);
+                refused.push(answer(range.tasks.clone()));
                 continue;
             };
-            let (recorded, lost_count, is_settled) = self.with_segments(run.job, |job| {
+            let (recorded, lost_count, is_settled) = self.with_segments(range.job, |job| {
                 let lost_before = job.lost_attempts;
-                let recorded = job.record(run);
+                let recorded = job.record(range);
                 (recorded, job.lost_attempts.saturating_sub(lost_before), job.settle(log_time_us))
             });
-            if self.follows(Rule::AddsUpRetries) && run.state == TaskState::Done {
-                let accepted = without(run.tasks.clone(), &recorded.refused);
-                self.note_done(run.job, &accepted, log_time_us);
-                self.drop_done_checkpoints(run.job, &accepted, log_time_us);
-                if self.first_of(run.job) != run.job {
-                    retries.insert(run.job);
+            if self.follows(Rule::AddsUpRetries) && range.state == TaskState::Done {
+                let accepted = without(range.tasks.clone(), &recorded.refused);
+                self.note_done(range.job, &accepted, log_time_us);
+                self.drop_done_checkpoints(range.job, &accepted, log_time_us);
+                if self.first_of(range.job) != range.job {
+                    retries.insert(range.job);
                 }
-                if run.notices != Notices::Unknown {
-                    let added = &mut Arc::make_mut(&mut self.jobs[&run.job]).added;
+                if range.notices != Notices::Unknown {
+                    let added = &mut Arc::make_mut(&mut self.jobs[&range.job]).added;
                     for tasks in accepted {
                         added.current_count += tasks.end - tasks.start;
-                        if run.notices == Notices::Present {
+                        if range.notices == Notices::Present {
                             added.noticed.insert(tasks);
                         }
                     }
                 }
             }
-            if self.history.has_begun() && !self.is_internal(run.job) {
-                let failure = (run.state != TaskState::Done).then_some(run.cause);
+            if self.history.has_begun() && !self.is_internal(range.job) {
+                let failure = (range.state != TaskState::Done).then_some(range.cause);
                 for (_, count) in &recorded.finished {
                     self.history.count_tasks(failure, *count, log_time_us);
                 }
@@ -691,23 +691,23 @@ impl Cluster {
             for (group, count) in recorded.finished {
                 self.grants.subtract(group, count, is_held);
             }
-            recorded.again.iter().for_each(|tasks| self.keep_log(run, tasks, true));
-            recorded.refused.iter().for_each(|tasks| self.keep_log(run, tasks, false));
+            recorded.again.iter().for_each(|tasks| self.keep_log(range, tasks, true));
+            recorded.refused.iter().for_each(|tasks| self.keep_log(range, tasks, false));
             refused.extend(recorded.refused.into_iter().map(answer));
-            self.drop_ended_grants(run.job, &run.tasks);
-            self.pass_on(run.job, &run.tasks, index, log_time_us);
+            self.drop_ended_grants(range.job, &range.tasks);
+            self.pass_on(range.job, &range.tasks, index, log_time_us);
             if is_settled {
-                self.leave_feed(run.job, index);
-                if self.merges.is_task(run.job) {
-                    self.merge_task_ended(run.job, log_time_us);
-                } else if self.collections.is_task(run.job) {
-                    self.mark_task_ended(run.job, log_time_us);
+                self.leave_feed(range.job, index);
+                if self.merges.is_task(range.job) {
+                    self.merge_task_ended(range.job, log_time_us);
+                } else if self.collections.is_task(range.job) {
+                    self.mark_task_ended(range.job, log_time_us);
                 }
-                again.retain(|other: &AnsweredRun| other.job != run.job);
+                again.retain(|other: &AnsweredRange| other.job != range.job);
                 continue;
             }
             again.extend(recorded.again.into_iter().map(answer));
-            self.grant_more(run.job, index);
+            self.grant_more(range.job, index);
         }
         self.review_open_retries(retries, index, log_time_us);
         (again, refused)
@@ -723,7 +723,7 @@ impl Cluster {
                 continue;
             }
             let mut tasks_of_jobs: BTreeMap<JobId, Vec<Range<u64>>> = BTreeMap::new();
-            for (id, tasks) in segment.runs {
+            for (id, tasks) in segment.ranges {
                 tasks_of_jobs.entry(id).or_default().push(tasks);
             }
             for (id, tasks) in tasks_of_jobs {

@@ -10,7 +10,7 @@ use proto::status::{Cause, ProgramKind, Role, TaskState};
 
 use super::cluster::Cluster;
 use crate::logic::replicated::applying::commands::{
-    ClientChange, Command, ReportedRun, ReportedSegment, RequestKey,
+    ClientChange, Command, ReportedRange, ReportedSegment, RequestKey,
 };
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::machines::registration::Registration;
@@ -64,13 +64,13 @@ impl TestCluster {
     /// Applies a status frame from the worker under a new frame number.
     pub(crate) fn complete(
         &mut self,
-        runs: Vec<ReportedRun>,
+        ranges: Vec<ReportedRange>,
         segments: Vec<ReportedSegment>,
     ) -> Output {
         self.frame += 1;
         let frame = self.frame;
         let incarnation = Incarnation(1);
-        self.apply(&Command::Complete { worker: WORKER, incarnation, frame, runs, segments })
+        self.apply(&Command::Complete { worker: WORKER, incarnation, frame, ranges, segments })
     }
 }
 
@@ -98,11 +98,11 @@ pub(crate) fn reported(
     tasks: Range<u64>,
     attempt: u64,
     state: TaskState,
-) -> ReportedRun {
+) -> ReportedRange {
     let exit_code = i32::from(state == TaskState::Failed);
     let cause = Cause::None;
     let segment = FileId(0);
-    ReportedRun {
+    ReportedRange {
         job,
         tasks,
         attempt,

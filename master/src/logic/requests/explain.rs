@@ -79,7 +79,7 @@ fn why(reason: Reason, job: &Job, tasks: &Range<u64>) -> Option<TaskReason> {
 }
 
 /// Returns a reason for the tasks that `count` counts. It finds the first by bisection, because
-/// scattered failures make millions of runs.
+/// scattered failures make millions of ranges.
 fn counted(
     reason: Reason,
     tasks: &Range<u64>,
@@ -200,8 +200,8 @@ fn needs_of(job: &Job) -> Capacity {
 
 /// Returns a reason for the tasks with earlier attempts, with details of the most attempted task.
 fn explain_attempts(job: &Job, asked: &Range<u64>) -> Option<TaskReason> {
-    let next = |(run, _): &(Range<u64>, _)| job.attempts.next_run(run.end..asked.end);
-    let tried = std::iter::successors(job.attempts.next_run(asked.clone()), next);
+    let next = |(range, _): &(Range<u64>, _)| job.attempts.next_range(range.end..asked.end);
+    let tried = std::iter::successors(job.attempts.next_range(asked.clone()), next);
     let tried: Vec<(Range<u64>, &Attempts)> = tried.take(ANSWER_STEPS).collect();
     let (_, most) = tried.iter().max_by_key(|(_, attempts)| attempts.ended())?;
     let counts = [

@@ -256,14 +256,14 @@ fn task_outcomes(cluster: &Cluster, id: JobId, job: &Job, first: u64, limit: usi
             (&job.done, TaskState::Done, None),
             (&job.added.cancelled, TaskState::Cancelled, None),
         ];
-        let runs = failed
-            .chain(others)
-            .filter_map(|(set, state, how)| Some((set.next_run(at, job.task_count)?, state, how)));
-        let (run, state, failure) = match runs.min_by_key(|(run, ..)| run.start) {
+        let ranges = failed.chain(others).filter_map(|(set, state, how)| {
+            Some((set.next_range(at, job.task_count)?, state, how))
+        });
+        let (range, state, failure) = match ranges.min_by_key(|(range, ..)| range.start) {
             Some(next) if next.0.start == at => next,
             next => (at..next.map_or(job.task_count, |it| it.0.start), without_outcome(job), None),
         };
-        let (tasks, earlier_attempts) = job.earlier_attempts(run);
+        let (tasks, earlier_attempts) = job.earlier_attempts(range);
         at = tasks.end;
         outcomes.push(TaskOutcome {
             first_task: tasks.start,

@@ -16,10 +16,10 @@ use crate::logic::replicated::work::jobs::Job;
 /// concurrent queries stay within the limit on queued data for one client.
 pub(super) const ANSWER_BYTES: usize = 1 << 20;
 
-/// The maximum number of records or runs in one reply.
+/// The maximum number of records or ranges in one reply.
 pub(super) const ANSWER_RECORDS: usize = 1_000;
 
-/// The most jobs, runs or counts of a bitmap that a master visits for one reply. Each takes about a
+/// The most jobs, ranges or counts of a bitmap that a master visits for one reply. Each takes about a
 /// microsecond (an estimate).
 pub(crate) const ANSWER_STEPS: usize = 20_000;
 

@@ -8,12 +8,12 @@ use proto::limits;
 use proto::messages::job::{JobAccepted, SegmentFolded};
 use proto::messages::keyspace::KeyResult;
 use proto::messages::node::{
-    LeaseRenew, LeaseReply, NodeForgotten, NodeRegistered, RunsUnfinished,
+    LeaseRenew, LeaseReply, NodeForgotten, NodeRegistered, RangesUnfinished,
 };
 use proto::messages::raft::{MemberJoin, MemberJoined};
 use proto::messages::session::{Done, ErrorReply};
 use proto::messages::sweep::SweepMarked;
-use proto::messages::task::{TaskRun, WorkerStatusReply};
+use proto::messages::task::{AttemptRange, WorkerStatusReply};
 use proto::record::{Message, Record, encode};
 use proto::status::{ErrorCode, Role, Verdict};
 use proto::time::{Duration, Instant};
@@ -24,10 +24,10 @@ use crate::logic::master::Master;
 use crate::logic::memory::leases::{LEASE, ProposalOutcome};
 use crate::logic::memory::open_queries::PendingQuery;
 use crate::logic::memory::reply_target::{ExpectedReply, PendingRenewal, ReplyTarget, WaitingPeer};
-use crate::logic::replicated::applying::output::{AnsweredRun, Output};
+use crate::logic::replicated::applying::output::{AnsweredRange, Output};
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::work::job_status::job_status;
-use crate::logic::replicated::work::jobs::verdict_run;
+use crate::logic::replicated::work::jobs::verdict_range;
 
 /// How long a refused peer waits before it retries, in milliseconds.
 const RETRY_MS: u32 = 50;
@@ -135,7 +135,7 @@ impl Master {
             }
             (
                 ExpectedReply::Frame { incarnation, frame },
-                Output::Runs { index, again, refused },
+                Output::Ranges { index, again, refused },
             ) => {
                 let pause = self.frames.next_pause(self.now, self.cluster().nodes.worker_count());
                 let reply = WorkerStatusReply {
@@ -145,19 +145,19 @@ impl Master {
                     index: index.0,
                     ..WorkerStatusReply::default()
                 };
-                let mut runs = repeated_runs(self.cluster(), &again);
-                runs.extend(
+                let mut ranges = repeated_ranges(self.cluster(), &again);
+                ranges.extend(
                     refused
                         .iter()
-                        .map(|it| verdict_run(it.job, &it.tasks, it.attempt, Verdict::Final)),
+                        .map(|it| verdict_range(it.job, &it.tasks, it.attempt, Verdict::Final)),
                 );
-                send(peer, request, encode(&reply, &[bytes_of(&runs)]), effects);
+                send(peer, request, encode(&reply, &[bytes_of(&ranges)]), effects);
             }
-            (ExpectedReply::Unfinished, Output::Runs { again, .. }) => {
-                let reply = RunsUnfinished { index: index.0, ..RunsUnfinished::default() };
-                let mut runs = repeated_runs(self.cluster(), &again);
-                runs.extend(lost_before(self.cluster(), &again));
-                send(peer, request, encode(&reply, &[bytes_of(&runs)]), effects);
+            (ExpectedReply::Unfinished, Output::Ranges { again, .. }) => {
+                let reply = RangesUnfinished { index: index.0, ..RangesUnfinished::default() };
+                let mut ranges = repeated_ranges(self.cluster(), &again);
+                ranges.extend(lost_before(self.cluster(), &again));
+                send(peer, request, encode(&reply, &[bytes_of(&ranges)]), effects);
             }
             _ => {}
         }
@@ -429,30 +429,30 @@ impl Master {
     }
 }
 
-/// Returns the verdicts for runs that need another attempt.
-fn repeated_runs(cluster: &Cluster, runs: &[AnsweredRun]) -> Vec<TaskRun> {
+/// Returns the verdicts for ranges that need another attempt.
+fn repeated_ranges(cluster: &Cluster, ranges: &[AnsweredRange]) -> Vec<AttemptRange> {
     let mut all = Vec::new();
-    for AnsweredRun { job, tasks, attempt } in runs {
+    for AnsweredRange { job, tasks, attempt } in ranges {
         let large =
-            cluster.jobs.get(job).into_iter().flat_map(|it| it.added.large.runs(tasks.clone()));
+            cluster.jobs.get(job).into_iter().flat_map(|it| it.added.large.ranges(tasks.clone()));
         let large = Vec::from_iter(large);
         for (verdict, pieces) in
             [(Verdict::Again, without(tasks.clone(), &large)), (Verdict::Larger, large)]
         {
-            all.extend(pieces.iter().map(|it| verdict_run(*job, it, *attempt, verdict)));
+            all.extend(pieces.iter().map(|it| verdict_range(*job, it, *attempt, verdict)));
         }
     }
     all
 }
 
-/// Returns the tasks with lost attempts among the runs of which a balancer knows no attempt.
-fn lost_before(cluster: &Cluster, runs: &[AnsweredRun]) -> Vec<TaskRun> {
+/// Returns the tasks with lost attempts among the ranges of which a balancer knows no attempt.
+fn lost_before(cluster: &Cluster, ranges: &[AnsweredRange]) -> Vec<AttemptRange> {
     let mut all = Vec::new();
-    for run in runs.iter().filter(|run| run.attempt == 0) {
-        let Some(job) = cluster.jobs.get(&run.job) else { continue };
-        for (tasks, attempts) in job.attempts.split(run.tasks.clone()) {
+    for range in ranges.iter().filter(|range| range.attempt == 0) {
+        let Some(job) = cluster.jobs.get(&range.job) else { continue };
+        for (tasks, attempts) in job.attempts.split(range.tasks.clone()) {
             if attempts.is_some_and(|attempts| !attempts.lost.is_empty()) {
-                all.push(verdict_run(run.job, &tasks, run.attempt, Verdict::LostBefore));
+                all.push(verdict_range(range.job, &tasks, range.attempt, Verdict::LostBefore));
             }
         }
     }

@@ -13,7 +13,7 @@ use proto::messages::keyspace::{KeyCompare, KeyTransaction, KeyWrite};
 use proto::messages::lock::{LockRenew, LockTake};
 use proto::messages::loss::KeeperQuery;
 use proto::messages::node::{
-    FeedPull, LeaseRenew, NodeForget, NodeRegister, RegisterActivate, RingChange, RunsLost,
+    FeedPull, LeaseRenew, NodeForget, NodeRegister, RangesLost, RegisterActivate, RingChange,
     SilentWorker, StorageReport, WorkerStopped, WorkersSilent,
 };
 use proto::messages::part::ReuseSubmit;
@@ -22,7 +22,7 @@ use proto::messages::recovery::{BackupQuery, MemberQuery, MemberRemove};
 use proto::messages::secret::{SecretList, SecretQuery, SecretSet};
 use proto::messages::session::{Done, ErrorReply};
 use proto::messages::sweep::{RoomClaim, SweepMark, UploadHold};
-use proto::messages::task::{SegmentCopy, TaskRun, WorkerSegment, WorkerStatus};
+use proto::messages::task::{AttemptRange, SegmentCopy, WorkerSegment, WorkerStatus};
 use proto::record::{Layout, Message, Record, RecordError, encode};
 use proto::status::{ErrorCode, JobChangeKind, Role};
 use proto::time::Instant;
@@ -38,7 +38,7 @@ use crate::logic::memory::open_queries::PendingQuery;
 use crate::logic::memory::reply_target::{ExpectedReply, PendingRenewal, ReplyTarget};
 use crate::logic::memory::windows::OPEN_REQUESTS;
 use crate::logic::replicated::applying::commands::{
-    ClientChange, Command, Compare, ReportedRun, RequestKey, Write,
+    ClientChange, Command, Compare, ReportedRange, RequestKey, Write,
 };
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::applying::output::needs_format;
@@ -113,7 +113,7 @@ impl Master {
                 self.feeds.pull(sender, record.request_id(), &pull);
                 self.answer_feeds(effects);
             }
-            RunsLost::TYPE => self.on_lost(now, sender, record, effects)?,
+            RangesLost::TYPE => self.on_lost(now, sender, record, effects)?,
             WorkerStopped::TYPE => self.on_worker_stopped(sender, record, effects)?,
             WorkersSilent::TYPE => self.on_unresponsive(now, sender, record, effects)?,
             WorkerStatus::TYPE | WorkerSegment::TYPE => {
@@ -444,12 +444,12 @@ impl Master {
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) -> Result<(), RecordError> {
-        let (lost, [runs]) = record.open::<RunsLost, 1>()?;
+        let (lost, [ranges]) = record.open::<RangesLost, 1>()?;
         let nodes = &self.cluster().nodes;
         let epoch = Epoch(lost.epoch);
         if nodes.last_epoch < epoch {
             // This master lags behind the master that granted the lease.
-            self.refuse_follower(sender.peer, record.request_id(), RunsLost::TYPE, effects);
+            self.refuse_follower(sender.peer, record.request_id(), RangesLost::TYPE, effects);
             return Ok(());
         }
         let group = nodes.groups.get(&{ lost.group });
@@ -460,13 +460,13 @@ impl Master {
             self.refuse(sender, record, &refusal, effects);
             return Ok(());
         }
-        let runs = items_of::<TaskRun>(runs).unwrap_or_default();
-        let runs: Option<Vec<ReportedRun>> = runs.iter().map(frames::lost_run).collect();
-        let Some(runs) = runs else {
-            return Err(RecordError::Value { message_type: RunsLost::TYPE, field: "runs" });
+        let ranges = items_of::<AttemptRange>(ranges).unwrap_or_default();
+        let ranges: Option<Vec<ReportedRange>> = ranges.iter().map(frames::lost_range).collect();
+        let Some(ranges) = ranges else {
+            return Err(RecordError::Value { message_type: RangesLost::TYPE, field: "ranges" });
         };
         let who = ReplyTarget::peer(sender, record, ExpectedReply::Unfinished);
-        self.invoke(now, Command::RunsLost { runs }, Some(sender), who, effects);
+        self.invoke(now, Command::RangesLost { ranges }, Some(sender), who, effects);
         Ok(())
     }
 
@@ -525,8 +525,8 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) {
         if let Some(owner) = sender.permit.map(|it| it.owner).filter(|it| *it != OwnerId::NONE) {
-            let listed = frame.segments.iter().flat_map(|it| &it.runs).map(|(job, _)| *job);
-            let mut jobs = frame.runs.iter().map(|run| run.job).chain(listed);
+            let listed = frame.segments.iter().flat_map(|it| &it.ranges).map(|(job, _)| *job);
+            let mut jobs = frame.ranges.iter().map(|range| range.job).chain(listed);
             if jobs.any(|job| self.cluster().is_foreign(job, owner)) {
                 let text = "a personal worker reports only its owner's tasks";
                 tracing::warn!(worker = %sender.node, "access refused: {text}");
@@ -535,7 +535,7 @@ impl Master {
             }
         }
         let is_listing =
-            !frame.segments.is_empty() || frame.runs.iter().any(|run| !run.segment.is_nil());
+            !frame.segments.is_empty() || frame.ranges.iter().any(|range| !range.segment.is_nil());
         // Only the leader applies backpressure. A follower can only point to the leader.
         let must_wait =
             is_listing && self.leads() && self.backpressure.must_wait(now, self.member.state());
@@ -549,7 +549,7 @@ impl Master {
             worker: sender.node,
             incarnation: sender.incarnation,
             frame: frame.number,
-            runs: frame.runs,
+            ranges: frame.ranges,
             segments: frame.segments,
         };
         self.invoke(now, command, Some(sender), who, effects);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use client::logic::answers::OutcomeRun;
+use client::logic::answers::OutcomeRange;
 use client::logic::jobs::{JobSelector, Submission};
 use client::{Client, Times};
 use cluster_tests::wait::until;
@@ -67,7 +67,7 @@ impl Fixture {
     }
 
     #[track_caller]
-    fn outcomes(&self, job: JobId) -> Vec<OutcomeRun> {
+    fn outcomes(&self, job: JobId) -> Vec<OutcomeRange> {
         self.client.outcomes(job, 0, 1_000).expect("it ended").items
     }
 

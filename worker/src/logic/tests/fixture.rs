@@ -216,35 +216,35 @@ impl Fixture {
         sent
     }
 
-    /// Like `sent`, but returns the runs in those records.
-    pub(super) fn runs<T: Message>(&mut self, link: Link) -> Vec<(Range<u64>, u64, u8)> {
+    /// Like `sent`, but returns the ranges in those records.
+    pub(super) fn ranges<T: Message>(&mut self, link: Link) -> Vec<(Range<u64>, u64, u8)> {
         let records = self.sent::<T>(link);
         let parts = records.iter().flat_map(|record| {
             let record = Records::of(record).next().unwrap().unwrap();
-            let [runs] = record.parts::<1>().unwrap();
-            items_of::<TaskRun>(runs).unwrap().to_vec()
+            let [ranges] = record.parts::<1>().unwrap();
+            items_of::<AttemptRange>(ranges).unwrap().to_vec()
         });
-        parts.map(|run| (range_of(&run), run.attempt, run.state)).collect()
+        parts.map(|range| (range_of(&range), range.attempt, range.state)).collect()
     }
 
     /// Returns the number of the last status frame sent, and its task ranges with their states.
     pub(super) fn frame(&mut self) -> (u64, Vec<(Range<u64>, u8)>) {
         let records = self.sent::<WorkerStatus>(MASTER_LINK);
         let mut number = 0;
-        let mut runs = Vec::new();
+        let mut ranges = Vec::new();
         for record in &records {
             let record = Records::of(record).next().unwrap().unwrap();
             let status: WorkerStatus = record.read().unwrap();
             if status.frame_position == 0 {
-                runs.clear();
+                ranges.clear();
             }
             number = status.frame;
-            runs.push((status.first_task..status.first_task + status.task_count, status.state));
+            ranges.push((status.first_task..status.first_task + status.task_count, status.state));
         }
-        (number, runs)
+        (number, ranges)
     }
 
-    pub(super) fn acknowledge(&mut self, frame: u64, refused: &[TaskRun]) {
+    pub(super) fn acknowledge(&mut self, frame: u64, refused: &[AttemptRange]) {
         let reply =
             WorkerStatusReply { worker_incarnation: 7, frame, ..WorkerStatusReply::default() };
         self.hear(MASTER_LINK, &encode(&reply, &[bytes_of(refused)]));
@@ -255,7 +255,7 @@ impl Fixture {
         link: Link,
         epoch: u64,
         last_deal: u64,
-        orders: &[TaskRun],
+        orders: &[AttemptRange],
     ) {
         let reply = WorkerHeartbeatReply {
             epoch,

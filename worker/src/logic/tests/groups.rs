@@ -51,7 +51,7 @@ fn a_moved_worker_accepts_the_lower_epoch_of_its_new_group() {
     assert_eq!(said(&mut fixture, NEW), [(LATER, 1, 2, 0, 2)]);
     fixture.hear(NEW, &dispatch(5..6).record());
     fixture.hear(NEW, &Dispatch { group: 1, ..new_dispatch(5..6) }.record());
-    assert_eq!(fixture.runs::<TaskReturned>(NEW).len(), 2, "of the group before");
+    assert_eq!(fixture.ranges::<TaskReturned>(NEW).len(), 2, "of the group before");
     fixture.hear(NEW, &new_dispatch(6..8).record());
     assert_eq!(fixture.worker.held.waiting_count(), 2);
     fixture.pass(HEARTBEAT);
@@ -66,7 +66,7 @@ fn an_older_assignment_is_refused_regardless_of_its_epoch() {
     assert_eq!((known.assignment, known.group), (LATER, 2), "a master that lags");
     for link in [PRIMARY, NEW] {
         fixture.hear(link, &Dispatch { epoch: 99, attempt: 99 << 32, ..dispatch(5..6) }.record());
-        assert_eq!(fixture.runs::<TaskReturned>(link), [(5..6, 99 << 32, 0)]);
+        assert_eq!(fixture.ranges::<TaskReturned>(link), [(5..6, 99 << 32, 0)]);
     }
     fixture.heartbeat_reply(NEW, 99, 0, &[]);
     assert_eq!(fixture.worker.membership.epoch, Epoch(1), "its epoch says nothing");
@@ -80,7 +80,7 @@ fn the_old_group_gets_reports_until_its_tasks_are_settled() {
         assert!(said(&mut fixture, link).contains(&reported), "it was moved");
     }
     // The old group controls only the tasks that it dispatched.
-    let order = task_run(JOB, &(1..2), EPOCH << 32 | 1, Order::Kill.to_wire());
+    let order = attempt_range(JOB, &(1..2), EPOCH << 32 | 1, Order::Kill.to_wire());
     fixture.heartbeat_reply(PRIMARY, EPOCH + 1, 1, &[order]);
     assert_eq!(fixture.worker.membership.epoch, Epoch(1));
     assert_eq!(fixture.cancelled(), [1]);
@@ -96,7 +96,7 @@ fn the_old_group_gets_reports_until_its_tasks_are_settled() {
     fixture.acknowledge(frame, &[]);
     let (frame, _) = fixture.frame();
     fixture.acknowledge(frame, &[]);
-    assert_eq!(fixture.runs::<TaskSettled>(PRIMARY).len(), 2);
+    assert_eq!(fixture.ranges::<TaskSettled>(PRIMARY).len(), 2);
     fixture.effects.clear();
     fixture.pass(HEARTBEAT + HEARTBEAT);
     assert_eq!(links(&fixture.effects), [(PRIMARY, String::new()), (AUXILIARY, String::new())]);

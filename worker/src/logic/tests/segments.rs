@@ -101,15 +101,15 @@ impl Fixture {
 
     /// Returns the number of the last status frame, and its task ranges with their segments.
     fn reported(&mut self) -> (u64, Vec<(Range<u64>, FileId)>) {
-        let (mut number, mut runs) = (0, Vec::new());
+        let (mut number, mut ranges) = (0, Vec::new());
         for record in self.sent::<WorkerStatus>(MASTER_LINK) {
             let status: WorkerStatus =
                 Records::of(&record).next().unwrap().unwrap().read().unwrap();
             let tasks = status.first_task..status.first_task + status.task_count;
             number = status.frame;
-            runs.push((tasks, status.segment_uuid.into()));
+            ranges.push((tasks, status.segment_uuid.into()));
         }
-        (number, runs)
+        (number, ranges)
     }
 
     /// Returns the first busy slot and the number of its tasks.
@@ -138,10 +138,10 @@ fn accounting_is_stored_on_the_ring_and_then_reported() {
     assert!(fixture.sent::<WorkerSegment>(MASTER_LINK).is_empty(), "not before it is durable");
     fixture.stored(&puts[0]);
     let reports = fixture.sent::<WorkerSegment>(MASTER_LINK);
-    let (report, [runs]) =
+    let (report, [ranges]) =
         Records::of(&reports[0]).next().unwrap().unwrap().open::<WorkerSegment, 1>().unwrap();
     assert_eq!(FileId::from(report.segment_uuid).0, puts[0].block.0);
-    assert_eq!(items_of::<TaskRun>(runs).unwrap(), [task_run(JOB, &(0..1), 0, 0)]);
+    assert_eq!(items_of::<AttemptRange>(ranges).unwrap(), [attempt_range(JOB, &(0..1), 0, 0)]);
     fixture.acknowledge(2, &[]);
     assert!(fixture.worker.results.is_empty() && fixture.worker.accounting.is_empty());
 }
@@ -150,22 +150,22 @@ fn accounting_is_stored_on_the_ring_and_then_reported() {
 fn a_task_with_outputs_is_reported_when_durable_and_accounted_once() {
     let mut fixture = Fixture::registered();
     fixture.hear(PRIMARY, &dispatch(0..2).record());
-    fixture.runs::<TaskFree>(PRIMARY);
+    fixture.ranges::<TaskFree>(PRIMARY);
     fixture.end_with(0, 1, TaskState::Failed, 20);
-    assert_eq!(fixture.runs::<TaskFree>(PRIMARY).len(), 1, "the slot is free at once");
+    assert_eq!(fixture.ranges::<TaskFree>(PRIMARY).len(), 1, "the slot is free at once");
     fixture.end(1, 1, TaskState::Done);
-    let (number, runs) = fixture.reported();
-    assert_eq!(runs, [(1..2, FileId(0))], "what wrote nothing waits for nothing");
+    let (number, ranges) = fixture.reported();
+    assert_eq!(ranges, [(1..2, FileId(0))], "what wrote nothing waits for nothing");
     fixture.acknowledge(number, &[]);
     let puts = fixture.puts();
     assert_eq!(puts[0].tasks(), [(JOB, 0, 20)]);
     assert_eq!(fixture.reported().1, [], "not before it is durable");
-    assert_eq!(fixture.worker.held.run_count(), 1);
+    assert_eq!(fixture.worker.held.range_count(), 1);
     fixture.stored(&puts[0]);
-    let (number, runs) = fixture.reported();
-    assert_eq!(runs, [(0..1, FileId(puts[0].block.0))]);
+    let (number, ranges) = fixture.reported();
+    assert_eq!(ranges, [(0..1, FileId(puts[0].block.0))]);
     fixture.acknowledge(number, &[]);
-    assert_eq!(fixture.worker.held.run_count(), 0);
+    assert_eq!(fixture.worker.held.range_count(), 0);
     fixture.pass(Duration::from_secs(3));
     let puts = fixture.puts();
     assert_eq!(puts[0].tasks(), [(JOB, 1, 0)], "the other one's accounting alone");
@@ -221,8 +221,8 @@ fn a_failed_upload_logs_a_warning_and_is_retried_unchanged() {
     assert_eq!(fixture.reported().1, []);
     assert_eq!((again.block, &again.content), (first[0].block, &first[0].content));
     fixture.stored(&again);
-    let (number, runs) = fixture.reported();
-    assert_eq!(runs, [(0..1, FileId(again.block.0))]);
+    let (number, ranges) = fixture.reported();
+    assert_eq!(ranges, [(0..1, FileId(again.block.0))]);
     fixture.acknowledge(number, &[]);
     assert_eq!(fixture.worker.result_bytes(), 0);
 }
@@ -260,8 +260,8 @@ fn a_stopping_worker_delivers_its_outputs_before_it_exits() {
     fixture.end_with(0, 1, TaskState::Done, 20);
     fixture.handle(Event::Stop);
     fixture.end_with(1, 1, TaskState::Lost, 0);
-    let (number, runs) = fixture.reported();
-    assert_eq!(runs, [(1..2, FileId(0))]);
+    let (number, ranges) = fixture.reported();
+    assert_eq!(ranges, [(1..2, FileId(0))]);
     fixture.acknowledge(number, &[]);
     assert!(!fixture.worker.is_finished(fixture.now));
     fixture.stored(&first[0]);
@@ -278,7 +278,7 @@ fn a_stopping_worker_delivers_its_outputs_before_it_exits() {
 
 impl Fixture {
     fn kill(&mut self, tasks: Range<u64>) {
-        let order = task_run(JOB, &tasks, EPOCH << 32 | 1, Order::Kill.to_wire());
+        let order = attempt_range(JOB, &tasks, EPOCH << 32 | 1, Order::Kill.to_wire());
         self.heartbeat_reply(PRIMARY, EPOCH, 1, &[order]);
     }
 }

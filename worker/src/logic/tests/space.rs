@@ -11,7 +11,11 @@ fn a_worker_with_a_full_disk_starts_nothing_but_reports_outcomes() {
     fixture.handle(Event::Space { is_short: true });
     let beats = heartbeats(&fixture.sent::<WorkerHeartbeat>(PRIMARY));
     assert_eq!(beats.iter().map(|beat| beat.refusing).collect::<Vec<_>>(), [1], "at once");
-    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(2..10, EPOCH << 32 | 1, 0)], "for others");
+    assert_eq!(
+        fixture.ranges::<TaskReturned>(PRIMARY),
+        [(2..10, EPOCH << 32 | 1, 0)],
+        "for others"
+    );
     // Running tasks continue and their outcomes are reported, but no new task starts.
     fixture.end(0, 1, TaskState::Done);
     let (number, reported) = fixture.frame();

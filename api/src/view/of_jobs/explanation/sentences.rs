@@ -203,22 +203,22 @@ impl Sentences<'_> {
     }
 
     fn finished(&self, reason: &ReportedReason) -> String {
-        let Some(run) = &self.explained.task else {
+        let Some(range) = &self.explained.task else {
             let all = reason.task_count == self.explained.job.task_count;
             return if all { "all tasks have" } else { "they have" }.to_owned() + " their outcome";
         };
-        let attempts = match run.earlier_attempts {
+        let attempts = match range.earlier_attempts {
             0 => String::new(),
             earlier => format!(", in attempt {}", u64::from(earlier) + 1),
         };
-        let cause = match run.cause {
+        let cause = match range.cause {
             Cause::None => String::new(),
             cause => format!(" ({cause})"),
         };
-        match run.state {
+        match range.state {
             TaskState::Done => format!("done{attempts}"),
             TaskState::Failed => {
-                format!("failed with exit code {}{cause}{attempts}", run.exit_code)
+                format!("failed with exit code {}{cause}{attempts}", range.exit_code)
             }
             state => state.name().to_owned(),
         }

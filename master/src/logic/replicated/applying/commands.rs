@@ -168,7 +168,7 @@ pub enum Command {
         /// The frame number within the incarnation.
         frame: u64,
         /// The results of attempts.
-        runs: Vec<ReportedRun>,
+        ranges: Vec<ReportedRange>,
         /// Segments that were stored after the outcomes of their tasks were reported.
         segments: Vec<ReportedSegment>,
     },
@@ -192,10 +192,10 @@ pub enum Command {
         /// True if the auxiliary is in sync.
         is_in_step: bool,
     },
-    /// Runs whose outcome a balancer cannot determine.
-    RunsLost {
-        /// The runs, in the state lost or returned.
-        runs: Vec<ReportedRun>,
+    /// Ranges whose outcome a balancer cannot determine.
+    RangesLost {
+        /// The ranges, in the state lost or returned.
+        ranges: Vec<ReportedRange>,
     },
     /// Forgets jobs by the rule of format 1. Only masters of version 0.1.0 propose it.
     Retain,
@@ -311,7 +311,7 @@ pub enum Command {
 pub struct ReportedSegment {
     pub file: proto::ids::FileId,
     /// The jobs and tasks for which the segment has entries.
-    pub runs: Vec<(JobId, std::ops::Range<u64>)>,
+    pub ranges: Vec<(JobId, std::ops::Range<u64>)>,
     /// The lowest garbage collection stamp of the segment, or 0 if unknown.
     pub stored_round: u64,
 }
@@ -360,10 +360,10 @@ pub fn registers(role: Role) -> bool {
 /// The digest of a submission.
 pub type Digest = [u8; 32];
 
-/// A run of tasks as a worker or balancer reports it.
+/// A range of tasks as a worker or balancer reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "LoggedRun", into = "LoggedRun")]
-pub struct ReportedRun {
+#[serde(from = "LoggedRange", into = "LoggedRange")]
+pub struct ReportedRange {
     pub job: JobId,
     pub tasks: Range<u64>,
     /// The attempt that ran.
@@ -382,9 +382,9 @@ pub struct ReportedRun {
     pub stored_round: u64,
 }
 
-/// A [`ReportedRun`] in the log. Released masters read it too, so it can gain no field.
+/// A [`ReportedRange`] in the log. Released masters read it too, so it can gain no field.
 #[derive(Serialize, Deserialize)]
-struct LoggedRun {
+struct LoggedRange {
     job: JobId,
     tasks: Range<u64>,
     attempt: u64,
@@ -395,9 +395,9 @@ struct LoggedRun {
     stored_round: u64,
 }
 
-impl From<ReportedRun> for LoggedRun {
-    fn from(run: ReportedRun) -> LoggedRun {
-        let ReportedRun {
+impl From<ReportedRange> for LoggedRange {
+    fn from(range: ReportedRange) -> LoggedRange {
+        let ReportedRange {
             job,
             tasks,
             attempt,
@@ -407,25 +407,36 @@ impl From<ReportedRun> for LoggedRun {
             notices,
             segment,
             stored_round,
-        } = run;
+        } = range;
         let cause = write_logged_cause(cause, notices);
-        LoggedRun { job, tasks, attempt, state, exit_code, cause, segment, stored_round }
+        LoggedRange { job, tasks, attempt, state, exit_code, cause, segment, stored_round }
     }
 }
 
-impl From<LoggedRun> for ReportedRun {
-    fn from(run: LoggedRun) -> ReportedRun {
-        let LoggedRun { job, tasks, attempt, state, exit_code, cause, segment, stored_round } = run;
+impl From<LoggedRange> for ReportedRange {
+    fn from(range: LoggedRange) -> ReportedRange {
+        let LoggedRange { job, tasks, attempt, state, exit_code, cause, segment, stored_round } =
+            range;
         let (cause, notices) = read_logged_cause(state, cause);
-        ReportedRun { job, tasks, attempt, state, exit_code, cause, notices, segment, stored_round }
+        ReportedRange {
+            job,
+            tasks,
+            attempt,
+            state,
+            exit_code,
+            cause,
+            notices,
+            segment,
+            stored_round,
+        }
     }
 }
 
-impl ReportedRun {
-    /// Returns the same run as a lost attempt, for use when its output cannot be kept.
+impl ReportedRange {
+    /// Returns the same range as a lost attempt, for use when its output cannot be kept.
     #[must_use]
-    pub fn as_lost(&self) -> ReportedRun {
-        ReportedRun {
+    pub fn as_lost(&self) -> ReportedRange {
+        ReportedRange {
             tasks: self.tasks.clone(),
             state: TaskState::Lost,
             exit_code: 0,

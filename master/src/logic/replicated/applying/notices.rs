@@ -12,7 +12,7 @@ pub enum Notices {
     Present,
 }
 
-/// Returns the field `cause` of a run in the log.
+/// Returns the field `cause` of a range in the log.
 pub(crate) fn write_logged_cause(cause: Cause, notices: Notices) -> Cause {
     match notices {
         Notices::Unknown => cause,

@@ -6,9 +6,9 @@ use proto::record::{RecordError, encode};
 use proto::status::ErrorCode;
 use serde::{Deserialize, Serialize};
 
-/// A run in a reply. It must be dispatched again, or it already had an outcome.
+/// A range in a reply. It must be dispatched again, or it already had an outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AnsweredRun {
+pub struct AnsweredRange {
     pub job: JobId,
     pub tasks: std::ops::Range<u64>,
     /// The attempt that was reported.
@@ -50,14 +50,14 @@ pub enum Output {
         /// The log index of the entry that registered this incarnation.
         index: LogIndex,
     },
-    /// The reply to a status frame or to a balancer's report of lost runs.
-    Runs {
+    /// The reply to a status frame or to a balancer's report of lost ranges.
+    Ranges {
         /// The log index of the entry.
         index: LogIndex,
-        /// The runs that are unfinished and must be dispatched again.
-        again: Vec<AnsweredRun>,
-        /// The runs that already had an outcome. Their new reports were discarded.
-        refused: Vec<AnsweredRun>,
+        /// The ranges that are unfinished and must be dispatched again.
+        again: Vec<AnsweredRange>,
+        /// The ranges that already had an outcome. Their new reports were discarded.
+        refused: Vec<AnsweredRange>,
     },
     /// The node is no longer in the roster.
     NodeForgotten {

@@ -11,33 +11,33 @@ use proto::status::Cause;
 use proto::wire::bytes_of;
 
 use super::Cluster;
-use crate::logic::replicated::applying::commands::ReportedRun;
+use crate::logic::replicated::applying::commands::ReportedRange;
 use crate::logic::replicated::data::collections::KEEP_REPEATED_FILES_KEY;
 use crate::logic::replicated::work::attempt_logs::{Log, with_files};
 
 /// The number of attempts to keep per task. The oldest are dropped first.
 const PER_TASK: usize = 5;
 
-/// The number of runs to keep per job, which take less than a megabyte. Later runs are dropped.
+/// The number of ranges to keep per job, which take less than a megabyte. Later ranges are dropped.
 const PER_JOB: usize = 10_000;
 
 impl Cluster {
-    /// Keeps the output of `tasks`, which belong to a run that was just recorded or refused.
-    pub(crate) fn keep_log(&mut self, run: &ReportedRun, tasks: &Range<u64>, is_counted: bool) {
-        let Some(job) = self.jobs.get(&run.job) else { return };
+    /// Keeps the output of `tasks`, which belong to a range that was just recorded or refused.
+    pub(crate) fn keep_log(&mut self, range: &ReportedRange, tasks: &Range<u64>, is_counted: bool) {
+        let Some(job) = self.jobs.get(&range.job) else { return };
         if !self.follows(Rule::KeepsAttemptLogs)
-            || run.segment.is_nil()
+            || range.segment.is_nil()
             || tasks.end > job.task_count
         {
             return;
         }
         let number = job.earlier_attempts(tasks.clone()).1.saturating_add(u32::from(!is_counted));
         let keeps_files = self.follows(Rule::KeepsAttemptFiles);
-        let logs = self.attempt_logs.entry(run.job).or_default();
-        let ReportedRun { state, exit_code, segment, .. } = *run;
+        let logs = self.attempt_logs.entry(range.job).or_default();
+        let ReportedRange { state, exit_code, segment, .. } = *range;
         // A master of 0.4.0 must come to the same state.
-        let cause = write_logged_cause(run.cause, run.notices);
-        let key = (tasks.start, run.attempt);
+        let cause = write_logged_cause(range.cause, range.notices);
+        let key = (tasks.start, range.attempt);
         logs.insert(
             key,
             Log { end: tasks.end, number, state, exit_code, cause, segment, keeps_files },

@@ -22,13 +22,14 @@ const IN_FEED: usize = 4_096;
 const PIECE_TASKS: u64 = 1 << 14;
 
 impl Cluster {
-    /// Cancels those of the ascending `runs` that have no outcome.
-    pub(crate) fn cancel_tasks(&mut self, id: JobId, runs: &[Range<u64>], entry: &Entry) {
+    /// Cancels those of the ascending `ranges` that have no outcome.
+    pub(crate) fn cancel_tasks(&mut self, id: JobId, ranges: &[Range<u64>], entry: &Entry) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
-        let runs: Vec<_> = runs.iter().flat_map(|run| job.unfinished(run.clone())).collect();
-        let (Some(first), Some(last)) = (runs.first(), runs.last()) else { return };
+        let ranges: Vec<_> =
+            ranges.iter().flat_map(|range| job.unfinished(range.clone())).collect();
+        let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return };
         let job = Arc::make_mut(job);
-        for (group, count) in job.cancel(&runs) {
+        for (group, count) in job.cancel(&ranges) {
             self.grants.subtract(group, count, job.is_held);
         }
         if job.settle(entry.log_time_us) {
@@ -57,12 +58,12 @@ impl Cluster {
             FeedEntry::Changed { job, .. } | FeedEntry::Ended { job, .. } => (job, 0..0),
         };
         let open = self.jobs.get(&job).filter(|it| !it.state.is_final());
-        let runs = open.map(|it| it.added.cancelled.runs(bounds)).into_iter().flatten();
-        let cancelled = runs.map(move |run| FeedEntry::Cancelled {
+        let ranges = open.map(|it| it.added.cancelled.ranges(bounds)).into_iter().flatten();
+        let cancelled = ranges.map(move |range| FeedEntry::Cancelled {
             index: entry.index(),
             job,
-            first_task: run.start,
-            task_count: run.end - run.start,
+            first_task: range.start,
+            task_count: range.end - range.start,
         });
         let is_kept = !matches!(entry, FeedEntry::Cancelled { .. });
         is_kept.then_some(entry).into_iter().chain(cancelled)

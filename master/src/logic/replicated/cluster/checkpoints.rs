@@ -133,7 +133,7 @@ impl Cluster {
         }
         let Some(numbers) = job.numbers() else { return };
         let owner = self.proven_owner(job);
-        let done = done.iter().flat_map(|run| numbers.at(run.clone())).flat_map(keys);
+        let done = done.iter().flat_map(|range| numbers.at(range.clone())).flat_map(keys);
         for key in Vec::from_iter(done.map(|(key, _)| *key).filter(|key| key.owner == owner)) {
             self.drop_checkpoint(key, log_time_us);
         }

@@ -7,7 +7,7 @@ use proto::ids::{FileId, JobId, LogIndex};
 use proto::status::ErrorCode;
 
 use super::Cluster;
-use crate::logic::replicated::applying::commands::ReportedRun;
+use crate::logic::replicated::applying::commands::ReportedRange;
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::data::collections::{
     Collections, FIRST_BACKOFF_US, PERIOD_KEY, PERIOD_S, SECOND_US,
@@ -135,11 +135,11 @@ impl Cluster {
         })
     }
 
-    /// Returns the run as a lost attempt if its output may have been deleted, and `None` otherwise.
-    pub(crate) fn lost_if_expired(&self, run: &ReportedRun) -> Option<ReportedRun> {
+    /// Returns the range as a lost attempt if its output may have been deleted, and `None` otherwise.
+    pub(crate) fn lost_if_expired(&self, range: &ReportedRange) -> Option<ReportedRange> {
         let is_lapsed =
-            !run.segment.is_nil() && self.collections.is_stamp_expired(run.stored_round);
-        is_lapsed.then(|| run.as_lost())
+            !range.segment.is_nil() && self.collections.is_stamp_expired(range.stored_round);
+        is_lapsed.then(|| range.as_lost())
     }
 
     /// Panics if the state of garbage collection is inconsistent.

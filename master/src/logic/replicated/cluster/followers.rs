@@ -73,9 +73,9 @@ impl Cluster {
         let Some(free) = free.filter(|it| !it.is_empty()) else { return };
         let job = Arc::make_mut(&mut self.jobs[&id]);
         if let Some(ungranted) = &mut job.added.ungranted {
-            for run in free {
-                ungranted.blocked.remove(run.clone());
-                ungranted.ready.insert(run);
+            for range in free {
+                ungranted.blocked.remove(range.clone());
+                ungranted.ready.insert(range);
             }
         }
         if job.added.ready_us == NOT_READY && !job.is_held {
@@ -89,18 +89,18 @@ impl Cluster {
         let ungranted = job.added.ungranted.as_ref()?;
         let awaited = self.dependencies.dependents.get(&id).map_or(&[][..], |it| &it.awaited);
         if awaited.is_empty() {
-            return Some(ungranted.blocked.runs(0..job.task_count).collect());
+            return Some(ungranted.blocked.ranges(0..job.task_count).collect());
         } else if !awaited.iter().all(|it| ungranted.followed.contains(&it.job)) {
             return None;
         }
         let own = job.numbers()?;
-        let blocked = ungranted.blocked.runs(own.positions(numbers));
-        let mut free: Vec<_> = blocked.flat_map(|run| own.at(run)).collect();
+        let blocked = ungranted.blocked.ranges(own.positions(numbers));
+        let mut free: Vec<_> = blocked.flat_map(|range| own.at(range)).collect();
         for after in awaited {
             let ended = self.ended_numbers(*after, &free);
-            free = ended.runs(0..proto::limits::TASKS_PER_JOB).collect();
+            free = ended.ranges(0..proto::limits::TASKS_PER_JOB).collect();
         }
-        Some(free.into_iter().map(|run| own.positions(run)).collect())
+        Some(free.into_iter().map(|range| own.positions(range)).collect())
     }
 
     /// Returns those of the numbers whose tasks meet a condition, in some part of the awaited job.
@@ -113,8 +113,9 @@ impl Cluster {
             let failed =
                 if counts_failures { Vec::from_iter(part.failed.values()) } else { Vec::new() };
             for set in failed.into_iter().chain([&part.done]) {
-                let runs = numbers.iter().flat_map(|run| set.runs(own.positions(run.clone())));
-                runs.flat_map(|run| own.at(run)).for_each(|run| ended.insert(run));
+                let ranges =
+                    numbers.iter().flat_map(|range| set.ranges(own.positions(range.clone())));
+                ranges.flat_map(|range| own.at(range)).for_each(|range| ended.insert(range));
             }
         }
         ended

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use proto::description::Options;
 use proto::ids::{FileId, JobId};
-use proto::messages::part::{ReuseSubmit, ReusedRun};
+use proto::messages::part::{ReuseSubmit, ReusedRange};
 use proto::status::JobState;
 
 use super::Cluster;
@@ -17,7 +17,7 @@ impl Cluster {
         &mut self,
         id: JobId,
         options: &Options,
-        reused: Option<(&ReuseSubmit, &[ReusedRun])>,
+        reused: Option<(&ReuseSubmit, &[ReusedRange])>,
         entry: &Entry,
     ) {
         let is_done = self.with_segments(id, |job| {
@@ -25,7 +25,7 @@ impl Cluster {
             let followed = options.after_each.clone();
             job.added.ungranted = Some(Ungranted { blocked, followed, ..Ungranted::default() });
             job.next_grant = job.task_count;
-            reused.inspect(|(submit, runs)| job.reuse(runs, submit.oldest_us));
+            reused.inspect(|(submit, ranges)| job.reuse(ranges, submit.oldest_us));
             job.settle(entry.log_time_us)
         });
         self.begin_merges(&[id], entry.index, entry.log_time_us);
@@ -38,16 +38,16 @@ impl Cluster {
 }
 
 impl Job {
-    fn reuse(&mut self, runs: &[ReusedRun], oldest_us: u64) {
-        for of_segment in runs.chunk_by(|one, next| one.segment_uuid == next.segment_uuid) {
-            let tasks: Vec<Range<u64>> = of_segment.iter().map(ReusedRun::tasks).collect();
+    fn reuse(&mut self, ranges: &[ReusedRange], oldest_us: u64) {
+        for of_segment in ranges.chunk_by(|one, next| one.segment_uuid == next.segment_uuid) {
+            let tasks: Vec<Range<u64>> = of_segment.iter().map(ReusedRange::tasks).collect();
             self.segments.add(FileId::from(of_segment[0].segment_uuid), tasks);
         }
-        for run in runs {
-            self.done.insert(run.tasks());
-            self.take_from_ungranted(&run.tasks());
-            if run.is_noticed == 1 {
-                self.added.noticed.insert(run.tasks());
+        for range in ranges {
+            self.done.insert(range.tasks());
+            self.take_from_ungranted(&range.tasks());
+            if range.is_noticed == 1 {
+                self.added.noticed.insert(range.tasks());
             }
             self.state = JobState::Running;
         }

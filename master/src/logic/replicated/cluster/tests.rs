@@ -55,9 +55,9 @@ impl AppliedCluster {
         ))
     }
 
-    fn report(&mut self, run: ReportedRun) -> Vec<AnsweredRun> {
-        match self.apply(Command::RunsLost { runs: vec![run] }) {
-            Output::Runs { again, .. } => again,
+    fn report(&mut self, range: ReportedRange) -> Vec<AnsweredRange> {
+        match self.apply(Command::RangesLost { ranges: vec![range] }) {
+            Output::Ranges { again, .. } => again,
             other => panic!("runs are answered by runs, not {other:?}"),
         }
     }
@@ -352,8 +352,8 @@ fn ranges_of_a_segment_are_joined_despite_interleaved_reports() {
     for task in 0..10u64 {
         let segment = FileId(7 + u128::from(task % 2));
         let tasks = task / 2 + 5 * (task % 2);
-        let run = reported(id, tasks..tasks + 1, 1, TaskState::Done);
-        driven.report(ReportedRun { segment, ..run });
+        let range = reported(id, tasks..tasks + 1, 1, TaskState::Done);
+        driven.report(ReportedRange { segment, ..range });
     }
     let segments = &driven.cluster.jobs[&id].segments;
     let ranges = segments.iter().flat_map(|it| it.tasks.iter().map(|tasks| (it.file.0, tasks)));
@@ -371,11 +371,11 @@ fn a_status_frame_sent_twice_is_recorded_once() {
         worker: NodeId(77),
         incarnation: Incarnation(1),
         frame: 1,
-        runs: vec![reported(id, 0..3, attempt, TaskState::Failed)],
+        ranges: vec![reported(id, 0..3, attempt, TaskState::Failed)],
         segments: Vec::new(),
     };
     let first = driven.apply(frame(1));
-    assert!(matches!(&first, Output::Runs { again, .. } if again.len() == 1), "{first:?}");
+    assert!(matches!(&first, Output::Ranges { again, .. } if again.len() == 1), "{first:?}");
     assert_eq!(driven.apply(frame(1)), first, "the reply is kept");
     let counted = driven.cluster.jobs[&id].attempts.iter().next().map(|(_, kept)| kept.failed);
     assert_eq!(counted, Some(1));

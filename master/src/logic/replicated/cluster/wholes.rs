@@ -59,23 +59,24 @@ impl Cluster {
         let mut done = TaskSet::default();
         for (_, part) in self.parts(first) {
             let Some(numbers) = part.numbers() else { continue };
-            let runs = part.done.runs(0..part.task_count).flat_map(|run| numbers.at(run));
-            runs.for_each(|run| done.insert(run));
+            let ranges = part.done.ranges(0..part.task_count).flat_map(|range| numbers.at(range));
+            ranges.for_each(|range| done.insert(range));
         }
-        job.numbers()
-            .is_some_and(|numbers| numbers.at(0..job.task_count).all(|run| done.contains_all(run)))
+        job.numbers().is_some_and(|numbers| {
+            numbers.at(0..job.task_count).all(|range| done.contains_all(range))
+        })
     }
 
     /// Records which of the tasks that job `id` has just done another open part had done before, and
     /// when a retry last did any other. Readers order the parts that have ended by the time of that.
     pub(crate) fn note_done(&mut self, id: JobId, done: &[Range<u64>], log_time_us: u64) {
         let overtaken = self.done_by_others(id, done, log_time_us);
-        let is_first = done.iter().any(|run| !overtaken.contains_all(run.clone()));
+        let is_first = done.iter().any(|range| !overtaken.contains_all(range.clone()));
         if is_first && self.first_of(id) != id {
             Arc::make_mut(&mut self.jobs[&id]).added.result_us = log_time_us;
         }
-        for run in overtaken.runs(0..self.jobs[&id].task_count) {
-            Arc::make_mut(&mut self.jobs[&id]).added.overtaken.insert(run);
+        for range in overtaken.ranges(0..self.jobs[&id].task_count) {
+            Arc::make_mut(&mut self.jobs[&id]).added.overtaken.insert(range);
         }
     }
 
@@ -95,9 +96,9 @@ impl Cluster {
             return overtaken;
         };
         for (numbers, done_before) in &others {
-            for run in done.iter().flat_map(|run| own.at(run.clone())) {
+            for range in done.iter().flat_map(|range| own.at(range.clone())) {
                 // Each part counts its tasks from 0, so the way leads through the numbers in the whole.
-                for positions in done_before.runs(numbers.positions(run)) {
+                for positions in done_before.ranges(numbers.positions(range)) {
                     for shared in numbers.at(positions) {
                         overtaken.insert(own.positions(shared));
                     }
@@ -180,7 +181,7 @@ impl Cluster {
         let is_named = is_named && !job.options().is_transfer;
         let is_of_owner =
             |other| self.jobs.get(&other).is_some_and(|other| other.owner == job.owner);
-        // A failed job keeps its logs, and its done tasks for the next run.
+        // A failed job keeps its logs, and its done tasks for the next range.
         let is_released =
             self.expiry.released.sources_of(first).any(is_of_owner) && self.is_whole_done(first);
         Some(Standing { owner: job.owner.clone(), is_named, is_released, since_us })
@@ -226,11 +227,11 @@ pub(super) enum Numbers {
 }
 
 impl Numbers {
-    /// Iterates over the runs of the numbers at these positions.
+    /// Iterates over the ranges of the numbers at these positions.
     pub(super) fn at(&self, positions: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         let (same, chosen) = match self {
             Numbers::All(_) => {
-                (Some(self.positions(positions)).filter(|run| !run.is_empty()), None)
+                (Some(self.positions(positions)).filter(|range| !range.is_empty()), None)
             }
             Numbers::Chosen(set) => (None, Some(set.at(positions))),
         };

@@ -123,7 +123,7 @@ pub struct Rings {
     #[serde(deserialize_with = "crate::logic::replicated::maps::read")]
     standings: OrdMap<NodeId, NodeRingState>,
     /// The active version of each register shard. Empty until the first version exists.
-    parts: Vec<ShardRun>,
+    parts: Vec<ShardRange>,
     /// The last requested round of replica checks.
     pass_round: u64,
     /// The last requested round of digest verification.
@@ -377,7 +377,7 @@ impl Rings {
         (self.newest, self.oldest) = (raised(self.newest), raised(self.oldest));
         self.versions = self.versions.iter().map(|(at, it)| (raised(*at), it.clone())).collect();
         self.absent.iter_mut().for_each(|version| *version = raised(*version));
-        self.parts.iter_mut().for_each(|run| run.version = raised(run.version));
+        self.parts.iter_mut().for_each(|range| range.version = raised(range.version));
         for (node, standing) in self.standings.clone() {
             self.standings
                 .insert(node, NodeRingState { passed: raised(standing.passed), ..standing });
@@ -387,7 +387,7 @@ impl Rings {
 
     /// Returns the versions that register shards use.
     fn active_versions(&self) -> BTreeSet<RingVersion> {
-        self.parts.iter().map(|run| run.version).collect()
+        self.parts.iter().map(|range| range.version).collect()
     }
 
     fn undrained_count(&self) -> u64 {
@@ -533,7 +533,7 @@ fn placement(
 
 /// Consecutive register shards with the same active version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct ShardRun {
+struct ShardRange {
     /// The number of shards.
     count: u32,
     /// The active version.

@@ -196,7 +196,7 @@ impl Cluster {
 
     /// Returns the number of remembered UUIDs and ranges of UUIDs.
     pub(crate) fn remembered_count(&self) -> usize {
-        self.retention.remembered_count() + self.read_jobs.run_count()
+        self.retention.remembered_count() + self.read_jobs.range_count()
     }
 
     /// Removes a finished job from the list and remembers its UUID.

@@ -78,7 +78,7 @@ impl Job {
             return Some(tasks).filter(|it| !it.is_empty());
         };
         let first = ready.spread(1).next()?;
-        let tasks = ready.next_run(first, first + most)?;
+        let tasks = ready.next_range(first, first + most)?;
         ready.remove(tasks.clone());
         Some(tasks)
     }

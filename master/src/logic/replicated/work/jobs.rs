@@ -11,14 +11,14 @@ use node::logic::ranges::without;
 use proto::description::{FullDescription, MAX_LOST_ATTEMPTS, Options};
 use proto::ids::{Epoch, JobId, LogIndex};
 use proto::messages::job::JobSubmit;
-use proto::messages::task::TaskRun;
+use proto::messages::task::AttemptRange;
 use proto::record::Record;
 use proto::status::{Cause, JobState, TaskState, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::submissions::Resolved;
-use super::tasks::{RunMap, TaskSet, outside};
-use crate::logic::replicated::applying::commands::{Digest, ReportedRun};
+use super::tasks::{RangeMap, TaskSet, outside};
+use crate::logic::replicated::applying::commands::{Digest, ReportedRange};
 use crate::logic::replicated::data::segments::SegmentList;
 
 /// The outcome of a task that failed permanently.
@@ -97,7 +97,7 @@ pub struct Job {
     /// The tasks that failed permanently, grouped by exit code and cause.
     pub failed: BTreeMap<Failure, TaskSet>,
     /// The ended attempts of unfinished tasks.
-    pub attempts: RunMap<Attempts>,
+    pub attempts: RangeMap<Attempts>,
     /// The finished and cancelled tasks, grouped by their number of earlier attempts. Tasks without
     /// any are omitted. See [`Job::earlier_attempts`].
     pub earlier: BTreeMap<u32, TaskSet>,
@@ -172,9 +172,9 @@ pub struct Ungranted {
 /// The effect of a report on a job.
 #[derive(Clone, Debug, Default)]
 pub struct Recorded {
-    /// The runs that have no outcome yet and must be dispatched again.
+    /// The ranges that have no outcome yet and must be dispatched again.
     pub again: Vec<Range<u64>>,
-    /// The runs that already had an outcome. Their new reports are discarded.
+    /// The ranges that already had an outcome. Their new reports are discarded.
     pub refused: Vec<Range<u64>>,
     /// The number of newly finished tasks per group.
     pub finished: Vec<(u64, u64)>,
@@ -204,7 +204,7 @@ impl Job {
             finished_us: 0,
             done: TaskSet::default(),
             failed: BTreeMap::new(),
-            attempts: RunMap::default(),
+            attempts: RangeMap::default(),
             earlier: BTreeMap::new(),
             lost_attempts: 0,
             crashed_attempts: 0,
@@ -245,7 +245,7 @@ impl Job {
         [&self.done].into_iter().chain(self.failed.values()).chain([&self.added.cancelled])
     }
 
-    /// Counts the tasks that [`Job::unfinished`] returns, without visiting each run.
+    /// Counts the tasks that [`Job::unfinished`] returns, without visiting each range.
     #[must_use]
     pub fn unfinished_count(&self, range: Range<u64>) -> u64 {
         let range = range.start..range.end.min(self.task_count);
@@ -292,38 +292,38 @@ impl Job {
         }
     }
 
-    /// Cancels runs of unfinished tasks. Returns how many of them each group had.
-    pub(crate) fn cancel(&mut self, runs: &[Range<u64>]) -> Vec<(u64, u64)> {
-        for run in runs {
-            for (tasks, attempts) in self.attempts.split(run.clone()) {
+    /// Cancels ranges of unfinished tasks. Returns how many of them each group had.
+    pub(crate) fn cancel(&mut self, ranges: &[Range<u64>]) -> Vec<(u64, u64)> {
+        for range in ranges {
+            for (tasks, attempts) in self.attempts.split(range.clone()) {
                 remember(&mut self.earlier, tasks, attempts.map_or(0, |it| it.ended()));
             }
-            self.attempts.remove(run.clone());
-            self.added.cancelled.insert(run.clone());
-            self.added.large.remove(run.clone());
-            self.take_from_ungranted(run);
+            self.attempts.remove(range.clone());
+            self.added.cancelled.insert(range.clone());
+            self.added.large.remove(range.clone());
+            self.take_from_ungranted(range);
         }
-        self.leave_shares(runs)
+        self.leave_shares(ranges)
     }
 
-    /// Records the result of a run.
+    /// Records the result of a range.
     ///
     /// This is idempotent. The first completion that commits wins (invariant 2), and each attempt
     /// is counted once.
-    pub fn record(&mut self, run: &ReportedRun) -> Recorded {
+    pub fn record(&mut self, range: &ReportedRange) -> Recorded {
         let mut recorded = Recorded::default();
         let mut accepted = Vec::new();
-        let unfinished = self.unfinished(run.tasks.clone());
-        recorded.refused = without(run.tasks.clone(), &unfinished);
-        let must_grow = (run.state, run.cause) == (TaskState::Failed, Cause::MemoryLimit)
-            && self.options().may_grow(run.attempt);
+        let unfinished = self.unfinished(range.tasks.clone());
+        recorded.refused = without(range.tasks.clone(), &unfinished);
+        let must_grow = (range.state, range.cause) == (TaskState::Failed, Cause::MemoryLimit)
+            && self.options().may_grow(range.attempt);
         for piece in unfinished {
             for (tasks, attempts) in self.attempts.split(piece) {
                 let attempts = attempts.unwrap_or_default();
                 let count = tasks.end - tasks.start;
                 let decision = match must_grow {
-                    true => self.enlarge(tasks.clone(), run.attempt, attempts),
-                    false => self.decide(run, count, attempts),
+                    true => self.enlarge(tasks.clone(), range.attempt, attempts),
+                    false => self.decide(range, count, attempts),
                 };
                 match decision {
                     Decision::Done(earlier) => {
@@ -351,8 +351,8 @@ impl Job {
             self.take_from_ungranted(tasks);
             self.added.large.remove(tasks.clone());
         }
-        if !run.segment.is_nil() && !accepted.is_empty() {
-            self.segments.add(run.segment, accepted);
+        if !range.segment.is_nil() && !accepted.is_empty() {
+            self.segments.add(range.segment, accepted);
         }
         if self.state == JobState::Queued {
             self.state = JobState::Running;
@@ -371,27 +371,27 @@ impl Job {
 
     /// Stops counting the lost and crashed attempts of a task against their limits, because it gets on.
     pub(crate) fn excuse_attempts(&mut self, task: u64) {
-        if let Some((tasks, old)) = self.attempts.next_run(task..task + 1) {
+        if let Some((tasks, old)) = self.attempts.next_range(task..task + 1) {
             let lost = vec![EXCUSED; old.lost.len() + old.crashed as usize];
             self.attempts.set(tasks, Attempts { lost, crashed: 0, ..*old });
         }
     }
 
     /// Decides the effect of a report on `count` tasks that share the same earlier attempts.
-    fn decide(&mut self, run: &ReportedRun, count: u64, mut attempts: Attempts) -> Decision {
-        let failure = Failure { exit_code: run.exit_code, cause: run.cause };
-        let is_newer = run.attempt > attempts.newest;
+    fn decide(&mut self, range: &ReportedRange, count: u64, mut attempts: Attempts) -> Decision {
+        let failure = Failure { exit_code: range.exit_code, cause: range.cause };
+        let is_newer = range.attempt > attempts.newest;
         let earlier = attempts.ended();
-        match run.state {
+        match range.state {
             // An attempt that was presumed lost has succeeded after all.
-            TaskState::Done if attempts.lost.contains(&run.attempt) => {
+            TaskState::Done if attempts.lost.contains(&range.attempt) => {
                 self.lost_attempts = self.lost_attempts.saturating_sub(count);
                 Decision::Done(earlier - 1)
             }
             TaskState::Done => Decision::Done(earlier),
             TaskState::Failed if is_newer => {
                 attempts.failed += 1;
-                attempts.newest = run.attempt;
+                attempts.newest = range.attempt;
                 if attempts.failed > self.retries {
                     Decision::Failed(failure, earlier)
                 } else {
@@ -399,14 +399,14 @@ impl Job {
                 }
             }
             TaskState::Crashed => {
-                let evidence = attempts.lost.iter().position(|&lost| lost == run.attempt);
+                let evidence = attempts.lost.iter().position(|&lost| lost == range.attempt);
                 if let Some(evidence) = evidence {
                     attempts.lost.remove(evidence);
                     self.lost_attempts = self.lost_attempts.saturating_sub(count);
                 } else if !is_newer {
                     return Decision::Again(None);
                 }
-                attempts.newest = attempts.newest.max(run.attempt);
+                attempts.newest = attempts.newest.max(range.attempt);
                 attempts.crashed += 1;
                 self.crashed_attempts += count;
                 if attempts.crashed >= self.max_crashes {
@@ -416,8 +416,8 @@ impl Job {
                 }
             }
             TaskState::Lost if is_newer => {
-                attempts.lost.push(run.attempt);
-                attempts.newest = run.attempt;
+                attempts.lost.push(range.attempt);
+                attempts.newest = range.attempt;
                 self.lost_attempts += count;
                 if attempts.lost.iter().filter(|it| **it != EXCUSED).count()
                     > MAX_LOST_ATTEMPTS as usize
@@ -473,16 +473,16 @@ impl Job {
     /// For a finished task, this counts the attempts before the one that produced the outcome. For
     /// any other task, it counts all ended attempts.
     #[must_use]
-    pub fn earlier_attempts(&self, range: Range<u64>) -> (Range<u64>, u32) {
+    pub fn earlier_attempts(&self, asked: Range<u64>) -> (Range<u64>, u32) {
         let finished = self.earlier.iter().filter_map(|(&count, tasks)| {
-            tasks.next_run(range.start, range.end).map(|run| (run, count))
+            tasks.next_range(asked.start, asked.end).map(|range| (range, count))
         });
-        let unfinished = self.attempts.next_run(range.clone());
-        let unfinished = unfinished.map(|(run, attempts)| (run, attempts.ended()));
-        match finished.chain(unfinished).min_by_key(|(run, _)| run.start) {
-            Some((run, count)) if run.start == range.start => (run, count),
-            Some((run, _)) => (range.start..run.start, 0),
-            None => (range, 0),
+        let unfinished = self.attempts.next_range(asked.clone());
+        let unfinished = unfinished.map(|(range, attempts)| (range, attempts.ended()));
+        match finished.chain(unfinished).min_by_key(|(range, _)| range.start) {
+            Some((range, count)) if range.start == asked.start => (range, count),
+            Some((range, _)) => (asked.start..range.start, 0),
+            None => (asked, 0),
         }
     }
 
@@ -491,23 +491,23 @@ impl Job {
         let sets: Vec<&TaskSet> = self.outcomes().collect();
         for (at, set) in sets.iter().enumerate() {
             for other in &sets[at + 1..] {
-                for run in set.runs(0..self.task_count) {
-                    let free = outside(run.clone(), &[other]);
-                    assert_eq!(free, vec![run], "a task has two outcomes");
+                for range in set.ranges(0..self.task_count) {
+                    let free = outside(range.clone(), &[other]);
+                    assert_eq!(free, vec![range], "a task has two outcomes");
                 }
             }
         }
         assert!(self.finished_count() <= self.task_count, "more outcomes than tasks");
         self.segments.check_invariants();
         assert!(self.next_grant <= self.task_count, "more granted than there are tasks");
-        for (run, _) in self.attempts.iter() {
-            let unfinished = self.unfinished(run.clone());
-            assert_eq!(unfinished, vec![run], "attempts are kept for unfinished tasks only");
+        for (range, _) in self.attempts.iter() {
+            let unfinished = self.unfinished(range.clone());
+            assert_eq!(unfinished, vec![range], "attempts are kept for unfinished tasks only");
         }
     }
 }
 
-/// The effect of a report on a run of tasks.
+/// The effect of a report on a range of tasks.
 enum Decision {
     /// The tasks are done, after this many earlier attempts.
     Done(u32),
@@ -524,10 +524,15 @@ fn remember(earlier: &mut BTreeMap<u32, TaskSet>, tasks: Range<u64>, count: u32)
     }
 }
 
-/// Builds the wire form of a run with a verdict.
+/// Builds the wire form of a range with a verdict.
 #[must_use]
-pub fn verdict_run(job: JobId, tasks: &Range<u64>, attempt: u64, verdict: Verdict) -> TaskRun {
-    TaskRun {
+pub fn verdict_range(
+    job: JobId,
+    tasks: &Range<u64>,
+    attempt: u64,
+    verdict: Verdict,
+) -> AttemptRange {
+    AttemptRange {
         job_uuid: job.to_wire(),
         first_task: tasks.start,
         task_count: tasks.end - tasks.start,

@@ -9,7 +9,7 @@ use proto::ids::JobId;
 use proto::limits::{ERROR_TEXT_BYTES, NAME_BYTES, TASKS_PER_JOB};
 use proto::messages::checkpoint::CheckpointSave;
 use proto::messages::part::{
-    JobLabel, JobReuse, JobTrouble, RetryTasks, ReuseSubmit, ReusedRun, TaskCancel, TaskRange,
+    JobLabel, JobReuse, JobTrouble, RetryTasks, ReuseSubmit, ReusedRange, TaskCancel, TaskRange,
 };
 use proto::messages::running::JobLimit;
 use proto::record::{Record, RecordError};
@@ -30,13 +30,13 @@ use crate::logic::replicated::people::access_changes::text;
 const REUSES: usize = 200_000;
 
 pub(crate) fn submit(record: &Record<'_>) -> Result<Change, RecordError> {
-    let (outer, [inner, runs]) = record.open::<ReuseSubmit, 2>()?;
+    let (outer, [inner, ranges]) = record.open::<ReuseSubmit, 2>()?;
     let (submit, canonical) = canonical(&Record::first(inner)?)?;
-    let runs = items_of::<ReusedRun>(runs).unwrap_or_default().to_vec();
-    let is_valid = runs.len() <= ReusedRun::PER_JOB
-        && runs.iter().all(|it| it.task_count > 0 && it.segment_uuid.value() != 0)
-        && runs.is_sorted_by(|one, next| one.tasks().end <= next.tasks().start)
-        && runs.last().is_none_or(|last| last.tasks().end <= submit.task_count);
+    let ranges = items_of::<ReusedRange>(ranges).unwrap_or_default().to_vec();
+    let is_valid = ranges.len() <= ReusedRange::PER_JOB
+        && ranges.iter().all(|it| it.task_count > 0 && it.segment_uuid.value() != 0)
+        && ranges.is_sorted_by(|one, next| one.tasks().end <= next.tasks().start)
+        && ranges.last().is_none_or(|last| last.tasks().end <= submit.task_count);
     if !is_valid {
         return Err(RecordError::Part { message_type: record.message_type(), part: "runs" });
     }
@@ -48,7 +48,7 @@ pub(crate) fn submit(record: &Record<'_>) -> Result<Change, RecordError> {
             submit.job_uuid.into(),
             &canonical,
             submit.stored_round,
-            Some((&outer, &runs)),
+            Some((&outer, &ranges)),
             &entry,
         ),
         Err(refusal) => refusal,
@@ -63,14 +63,14 @@ pub(crate) fn label(record: &Record<'_>) -> Result<Change, RecordError> {
 
 pub(crate) fn retry_tasks(record: &Record<'_>) -> Result<Change, RecordError> {
     let (retry, [ranges]) = record.open::<RetryTasks, 1>()?;
-    let runs = runs(record, ranges)?;
+    let ranges = checked_ranges(record, ranges)?;
     Ok(of_own_job(retry.job_uuid, |cluster, id, entry| {
         if cluster.jobs[&id].lacks_tasks() {
-            runs.into_iter().for_each(|run| added(cluster, id).retried.insert(run));
+            ranges.into_iter().for_each(|range| added(cluster, id).retried.insert(range));
             if !cluster.jobs[&id].lacks_tasks() {
                 // Until now, its done tasks could not be compared with those of other parts.
                 let job = &cluster.jobs[&id];
-                let done = Vec::from_iter(job.done.runs(0..job.task_count));
+                let done = Vec::from_iter(job.done.ranges(0..job.task_count));
                 if !job.state.is_final() {
                     cluster.note_done(id, &done, entry.log_time_us);
                 }
@@ -89,9 +89,9 @@ pub(crate) fn retry_tasks(record: &Record<'_>) -> Result<Change, RecordError> {
 
 pub(crate) fn cancel(record: &Record<'_>) -> Result<Change, RecordError> {
     let (cancel, [ranges]) = record.open::<TaskCancel, 1>()?;
-    let runs = runs(record, ranges)?;
+    let ranges = checked_ranges(record, ranges)?;
     Ok(of_own_job(cancel.job_uuid, move |cluster, id, entry| {
-        cluster.cancel_tasks(id, &runs, entry)
+        cluster.cancel_tasks(id, &ranges, entry)
     }))
 }
 
@@ -194,13 +194,13 @@ fn bounded<'a>(
     if bytes.len() <= limit { Ok(bytes) } else { Err(RecordError::Part { message_type, part }) }
 }
 
-fn runs(record: &Record<'_>, ranges: &[u8]) -> Result<Vec<Range<u64>>, RecordError> {
-    let runs: Vec<_> = items_of(ranges).unwrap_or_default().iter().map(TaskRange::tasks).collect();
-    let is_valid = runs.len() <= TaskRange::PER_REQUEST
-        && runs.is_sorted_by(|one, next| one.end <= next.start)
-        && runs.last().is_some_and(|last| last.end <= TASKS_PER_JOB);
+fn checked_ranges(record: &Record<'_>, part: &[u8]) -> Result<Vec<Range<u64>>, RecordError> {
+    let ranges: Vec<_> = items_of(part).unwrap_or_default().iter().map(TaskRange::tasks).collect();
+    let is_valid = ranges.len() <= TaskRange::PER_REQUEST
+        && ranges.is_sorted_by(|one, next| one.end <= next.start)
+        && ranges.last().is_some_and(|last| last.end <= TASKS_PER_JOB);
     let message_type = record.message_type();
-    if is_valid { Ok(runs) } else { Err(RecordError::Part { message_type, part: "ranges" }) }
+    if is_valid { Ok(ranges) } else { Err(RecordError::Part { message_type, part: "ranges" }) }
 }
 
 #[cfg(test)]

@@ -16,18 +16,18 @@ pub(crate) struct ReadJobs {
     /// Maps the first UUID of each range to its last UUID and the log time at which the range last
     /// grew.
     #[serde(deserialize_with = "crate::logic::replicated::maps::read")]
-    runs: OrdMap<JobId, (JobId, u64)>,
+    ranges: OrdMap<JobId, (JobId, u64)>,
     /// The first UUID of each range, ordered by the time at which the range last grew.
     by_age: OrdSet<(u64, JobId)>,
 }
 
 impl ReadJobs {
     pub(crate) fn contains(&self, job: JobId) -> bool {
-        self.run_of(job).is_some()
+        self.range_of(job).is_some()
     }
 
-    pub(crate) fn run_count(&self) -> usize {
-        self.runs.len()
+    pub(crate) fn range_count(&self) -> usize {
+        self.ranges.len()
     }
 
     /// Returns the log time at which the oldest range expires.
@@ -43,26 +43,26 @@ impl ReadJobs {
                 return;
             }
             let Some(&(_, first)) = self.by_age.get_min() else { return };
-            self.take_run_of(first);
+            self.take_range_of(first);
         }
     }
 
     pub(crate) fn add(&mut self, job: JobId, log_time_us: u64) {
-        let before = job.0.checked_sub(1).and_then(|it| self.take_run_of(JobId(it)));
-        let behind = job.0.checked_add(1).and_then(|it| self.take_run_of(JobId(it)));
+        let before = job.0.checked_sub(1).and_then(|it| self.take_range_of(JobId(it)));
+        let behind = job.0.checked_add(1).and_then(|it| self.take_range_of(JobId(it)));
         let first = before.map_or(job, |(first, _)| first);
-        self.runs.insert(first, (behind.map_or(job, |(_, last)| last), log_time_us));
+        self.ranges.insert(first, (behind.map_or(job, |(_, last)| last), log_time_us));
         self.by_age.insert((log_time_us, first));
     }
 
     /// Returns the first UUID of the range that contains `job`.
-    fn run_of(&self, job: JobId) -> Option<JobId> {
-        self.runs.get_prev(&job).filter(|(_, (last, _))| job <= *last).map(|(first, _)| *first)
+    fn range_of(&self, job: JobId) -> Option<JobId> {
+        self.ranges.get_prev(&job).filter(|(_, (last, _))| job <= *last).map(|(first, _)| *first)
     }
 
-    fn take_run_of(&mut self, job: JobId) -> Option<(JobId, JobId)> {
-        let first = self.run_of(job)?;
-        let (last, since_us) = self.runs.remove(&first)?;
+    fn take_range_of(&mut self, job: JobId) -> Option<(JobId, JobId)> {
+        let first = self.range_of(job)?;
+        let (last, since_us) = self.ranges.remove(&first)?;
         self.by_age.remove(&(since_us, first));
         Some((first, last))
     }

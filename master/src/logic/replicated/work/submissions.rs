@@ -123,7 +123,7 @@ impl<'a> Submission<'a> {
         }
         let is_stored = matches!(description.runtime, Runtime::Stored { .. });
         if !is_stored && let Some(retry) = description.retry.as_ref() {
-            let retried: u64 = retry.tasks.iter().map(|run| run.end - run.start).sum();
+            let retried: u64 = retry.tasks.iter().map(|range| range.end - range.start).sum();
             if retried != task_count {
                 return Err(invalid(format!(
                     "the job has {task_count} tasks and names {retried} to try again"

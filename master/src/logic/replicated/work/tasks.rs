@@ -1,6 +1,6 @@
 //! Compact collections of task indices, which keep the state small for any number of tasks.
 //!
-//! [`TaskSet`] is a compressed set, and [`RunMap`] maps runs of indices to values. Both are
+//! [`TaskSet`] is a compressed set, and [`RangeMap`] maps ranges of indices to values. Both are
 //! copy-on-write, so a snapshot of the state is cheap.
 
 use std::collections::BTreeMap;
@@ -60,13 +60,13 @@ impl TaskSet {
         (0..count).filter_map(move |at| self.members.select(index(at * all / count))).map(u64::from)
     }
 
-    /// Iterates over the runs of the members at these positions. The least member has position 0.
+    /// Iterates over the ranges of the members at these positions. The least member has position 0.
     pub(crate) fn at(&self, positions: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         let member = |position: u64| {
             let found = u32::try_from(position).ok().and_then(|it| self.members.select(it));
             found.map_or(proto::limits::TASKS_PER_JOB, u64::from)
         };
-        self.runs(member(positions.start)..member(positions.end))
+        self.ranges(member(positions.start)..member(positions.end))
     }
 
     /// Returns the positions of the members in `range`.
@@ -95,14 +95,14 @@ impl TaskSet {
         Arc::make_mut(&mut self.members).optimize();
     }
 
-    /// Returns the first run of members in `from..end`, without visiting each member.
+    /// Returns the first range of members in `from..end`, without visiting each member.
     #[must_use]
-    pub fn next_run(&self, from: u64, end: u64) -> Option<Range<u64>> {
+    pub fn next_range(&self, from: u64, end: u64) -> Option<Range<u64>> {
         let bounds = bounds(&(from..end))?;
         let first = u64::from(self.members.range(bounds).next()?);
         let mut known_end = first + 1;
         let mut step = 1u64;
-        // Galloping search: a run of millions takes about forty lookups.
+        // Galloping search: a range of millions takes about forty lookups.
         while known_end < end {
             let probe = (known_end + step).min(end);
             if self.contains_all(known_end..probe) {
@@ -117,13 +117,13 @@ impl TaskSet {
         Some(first..known_end)
     }
 
-    /// Iterates in order over the runs of members within `range`.
-    pub fn runs(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
-        let mut at = range.start;
+    /// Iterates in order over the ranges of members within `range`.
+    pub fn ranges(&self, asked: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        let mut at = asked.start;
         std::iter::from_fn(move || {
-            let run = self.next_run(at, range.end)?;
-            at = run.end;
-            Some(run)
+            let range = self.next_range(at, asked.end)?;
+            at = range.end;
+            Some(range)
         })
     }
 
@@ -135,42 +135,42 @@ impl TaskSet {
 }
 
 impl FromIterator<Range<u64>> for TaskSet {
-    fn from_iter<I: IntoIterator<Item = Range<u64>>>(runs: I) -> TaskSet {
+    fn from_iter<I: IntoIterator<Item = Range<u64>>>(ranges: I) -> TaskSet {
         let mut set = TaskSet::default();
-        runs.into_iter().for_each(|run| set.insert(run));
+        ranges.into_iter().for_each(|range| set.insert(range));
         set
     }
 }
 
-/// A map from runs of indices to values. Adjacent runs with equal values are joined.
+/// A map from ranges of indices to values. Adjacent ranges with equal values are joined.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct RunMap<V> {
-    /// Maps the first index of each run to its exclusive end and its value.
-    runs: Arc<BTreeMap<u64, (u64, V)>>,
+pub struct RangeMap<V> {
+    /// Maps the first index of each range to its exclusive end and its value.
+    ranges: Arc<BTreeMap<u64, (u64, V)>>,
 }
 
-impl<V> Default for RunMap<V> {
-    fn default() -> RunMap<V> {
-        RunMap { runs: Arc::default() }
+impl<V> Default for RangeMap<V> {
+    fn default() -> RangeMap<V> {
+        RangeMap { ranges: Arc::default() }
     }
 }
 
-impl<V: Clone + PartialEq> RunMap<V> {
-    /// Returns the number of runs.
+impl<V: Clone + PartialEq> RangeMap<V> {
+    /// Returns the number of ranges.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.runs.len()
+        self.ranges.len()
     }
 
     /// Returns true if no index has a value.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.runs.is_empty()
+        self.ranges.is_empty()
     }
 
-    /// Iterates in order over the runs and their values.
+    /// Iterates in order over the ranges and their values.
     pub fn iter(&self) -> impl Iterator<Item = (Range<u64>, &V)> {
-        self.runs.iter().map(|(&first, (end, value))| (first..*end, value))
+        self.ranges.iter().map(|(&first, (end, value))| (first..*end, value))
     }
 
     /// Splits `range` at each change of value, and returns each piece with its value, if any.
@@ -179,8 +179,8 @@ impl<V: Clone + PartialEq> RunMap<V> {
         let mut pieces = Vec::new();
         let mut at = range.start;
         let from =
-            self.runs.range(..=range.start).next_back().map_or(range.start, |(&first, _)| first);
-        for (&first, (end, value)) in self.runs.range(from..range.end.max(from)) {
+            self.ranges.range(..=range.start).next_back().map_or(range.start, |(&first, _)| first);
+        for (&first, (end, value)) in self.ranges.range(from..range.end.max(from)) {
             let first = first.max(range.start);
             let end = (*end).min(range.end);
             if first >= end {
@@ -198,39 +198,39 @@ impl<V: Clone + PartialEq> RunMap<V> {
         pieces
     }
 
-    /// Returns the first run that overlaps `range`, clipped to `range`.
+    /// Returns the first range that overlaps `range`, clipped to `range`.
     #[must_use]
-    pub fn next_run(&self, range: Range<u64>) -> Option<(Range<u64>, &V)> {
-        let before = self.runs.range(..range.start).next_back();
-        let inside = self.runs.range(range.start..range.end.max(range.start)).next();
+    pub fn next_range(&self, asked: Range<u64>) -> Option<(Range<u64>, &V)> {
+        let before = self.ranges.range(..asked.start).next_back();
+        let inside = self.ranges.range(asked.start..asked.end.max(asked.start)).next();
         let mut found = before.into_iter().chain(inside);
         found
-            .find(|(_, (end, _))| *end > range.start)
-            .map(|(&first, (end, value))| (first.max(range.start)..(*end).min(range.end), value))
-            .filter(|(run, _)| !run.is_empty())
+            .find(|(_, (end, _))| *end > asked.start)
+            .map(|(&first, (end, value))| (first.max(asked.start)..(*end).min(asked.end), value))
+            .filter(|(range, _)| !range.is_empty())
     }
 
     /// Removes the values of all indices in `range`.
     pub fn remove(&mut self, range: Range<u64>) {
-        if range.start >= range.end || self.runs.is_empty() {
+        if range.start >= range.end || self.ranges.is_empty() {
             return;
         }
-        let runs = Arc::make_mut(&mut self.runs);
-        if let Some((&first, &(end, ref value))) = runs.range(..range.start).next_back()
+        let ranges = Arc::make_mut(&mut self.ranges);
+        if let Some((&first, &(end, ref value))) = ranges.range(..range.start).next_back()
             && end > range.start
         {
             let value = value.clone();
             if end > range.end {
-                runs.insert(range.end, (end, value.clone()));
+                ranges.insert(range.end, (end, value.clone()));
             }
-            runs.insert(first, (range.start, value));
+            ranges.insert(first, (range.start, value));
         }
-        let inside: Vec<u64> = runs.range(range.clone()).map(|(&first, _)| first).collect();
+        let inside: Vec<u64> = ranges.range(range.clone()).map(|(&first, _)| first).collect();
         for first in inside {
-            if let Some((end, value)) = runs.remove(&first)
+            if let Some((end, value)) = ranges.remove(&first)
                 && end > range.end
             {
-                runs.insert(range.end, (end, value));
+                ranges.insert(range.end, (end, value));
             }
         }
     }
@@ -241,23 +241,23 @@ impl<V: Clone + PartialEq> RunMap<V> {
             return;
         }
         self.remove(range.clone());
-        let runs = Arc::make_mut(&mut self.runs);
+        let ranges = Arc::make_mut(&mut self.ranges);
         let mut first = range.start;
         let mut end = range.end;
-        if let Some((&before, (before_end, before_value))) = runs.range(..first).next_back()
+        if let Some((&before, (before_end, before_value))) = ranges.range(..first).next_back()
             && *before_end == first
             && *before_value == value
         {
             first = before;
         }
-        if let Some((after_end, after_value)) = runs.get(&end)
+        if let Some((after_end, after_value)) = ranges.get(&end)
             && *after_value == value
         {
             let joined = end;
             end = *after_end;
-            runs.remove(&joined);
+            ranges.remove(&joined);
         }
-        runs.insert(first, (end, value));
+        ranges.insert(first, (end, value));
     }
 }
 
@@ -266,7 +266,7 @@ impl<V: Clone + PartialEq> RunMap<V> {
 pub fn outside(range: Range<u64>, sets: &[&TaskSet]) -> Vec<Range<u64>> {
     let mut pieces = vec![range];
     for set in sets.iter().filter(|set| !set.is_empty()) {
-        let left = pieces.into_iter().flat_map(|piece| gaps(piece.clone(), set.runs(piece)));
+        let left = pieces.into_iter().flat_map(|piece| gaps(piece.clone(), set.ranges(piece)));
         pieces = left.collect();
     }
     pieces
@@ -283,11 +283,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_run_map_agrees_with_a_plain_array(
+        fn a_range_map_agrees_with_a_plain_array(
             steps in prop::collection::vec((0u64..64, 0u64..20, prop::option::of(0u8..3)), 1..40),
             asked in (0u64..64, 0u64..64),
         ) {
-            let mut map = RunMap::default();
+            let mut map = RangeMap::default();
             let mut plain = [None; 96];
             for (first, count, value) in steps {
                 match value {
@@ -299,19 +299,19 @@ mod tests {
                 }
             }
             let mut seen = Vec::new();
-            for (run, value) in map.split(range_of(asked)) {
-                seen.extend(run.map(|_| value));
+            for (range, value) in map.split(range_of(asked)) {
+                seen.extend(range.map(|_| value));
             }
-            let range = asked.0 as usize..asked.0.max(asked.1) as usize;
-            prop_assert_eq!(&seen[..], &plain[range]);
-            let found = map.next_run(range_of(asked)).map(|(run, value)| (run, *value));
+            let indices = asked.0 as usize..asked.0.max(asked.1) as usize;
+            prop_assert_eq!(&seen[..], &plain[indices]);
+            let found = map.next_range(range_of(asked)).map(|(range, value)| (range, *value));
             let first = map.split(range_of(asked)).into_iter().find(|(_, value)| value.is_some());
-            prop_assert_eq!(found, first.and_then(|(run, value)| Some((run, value?))));
+            prop_assert_eq!(found, first.and_then(|(range, value)| Some((range, value?))));
             let mut end_before = None;
-            for (run, value) in map.iter() {
-                prop_assert!(run.start < run.end);
-                prop_assert!(end_before != Some((run.start, *value)), "touching runs are one");
-                end_before = Some((run.end, *value));
+            for (range, value) in map.iter() {
+                prop_assert!(range.start < range.end);
+                prop_assert!(end_before != Some((range.start, *value)), "touching ranges are one");
+                end_before = Some((range.end, *value));
             }
         }
 

@@ -12,8 +12,8 @@ use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::work::job_status::job_status_as;
 use crate::logic::requests::query_context::{ANSWER_RECORDS, QueryContext, job};
 
-/// The most runs of a retry in an answer. For more, the client reads the description.
-const RETRIED_RUNS: usize = 100_000;
+/// The most ranges of a retry in an answer. For more, the client reads the description.
+const RETRIED_RANGES: usize = 100_000;
 
 pub(super) fn list(
     record: &Record<'_>,
@@ -59,16 +59,16 @@ pub(super) fn list(
 pub(super) fn details(query: &DetailQuery, cluster: &Cluster) -> Result<Vec<u8>, Output> {
     let job = job(cluster, query.job_uuid.into())?;
     let added = &job.added;
-    let retried = added.retried.runs(0..proto::limits::TASKS_PER_JOB).take(RETRIED_RUNS + 1);
-    let mut retried: Vec<_> = retried.map(|run| TaskRange::of(&run)).collect();
-    if job.lacks_tasks() || retried.len() > RETRIED_RUNS {
+    let retried = added.retried.ranges(0..proto::limits::TASKS_PER_JOB).take(RETRIED_RANGES + 1);
+    let mut retried: Vec<_> = retried.map(|range| TaskRange::of(&range)).collect();
+    if job.lacks_tasks() || retried.len() > RETRIED_RANGES {
         retried.clear();
     }
     let noticed = added.noticed.spread(ANSWER_RECORDS as u64);
     let noticed: Vec<_> = noticed.map(|task| TaskRange::of(&(task..task + 1))).collect();
-    let overtaken = added.overtaken.runs(query.first_overtaken..job.task_count);
+    let overtaken = added.overtaken.ranges(query.first_overtaken..job.task_count);
     let overtaken: Vec<_> =
-        overtaken.take(TaskRange::PER_REQUEST).map(|run| TaskRange::of(&run)).collect();
+        overtaken.take(TaskRange::PER_REQUEST).map(|range| TaskRange::of(&range)).collect();
     let [noticed, retried, overtaken] = [&noticed, &retried, &overtaken].map(|it| bytes_of(it));
     let mut details = JobDetails { index: cluster.applied.0, ..JobDetails::default() };
     if !job.state.is_final() && job.options().second_memory_bytes > 0 {

@@ -147,8 +147,8 @@ fn jobs_beyond_ten_thousand_are_forgotten_only_after_a_minimum_age() {
         let change =
             ClientChange::Submit { job: id, record: job_record(id, 1, |_| {}), stored_round: 0 };
         apply(&mut cluster, 10, Command::Client(requester, change));
-        let runs = vec![reported(id, 0..1, 1, TaskState::Done)];
-        apply(&mut cluster, 20, Command::RunsLost { runs });
+        let ranges = vec![reported(id, 0..1, 1, TaskState::Done)];
+        apply(&mut cluster, 20, Command::RangesLost { ranges });
     }
     apply(&mut cluster, 20 + YOUNGEST_US - 1, Command::Retain);
     assert_eq!(cluster.jobs.len() as u128, count);
@@ -168,7 +168,7 @@ fn a_frame_resent_after_a_leader_change_is_counted_once() {
         worker: NodeId(77),
         incarnation: Incarnation(incarnation),
         frame: 1,
-        runs: vec![reported(id, 0..3, 1, TaskState::Failed)],
+        ranges: vec![reported(id, 0..3, 1, TaskState::Failed)],
         segments: Vec::new(),
     };
     let first = driven.apply(frame(1));
@@ -178,7 +178,7 @@ fn a_frame_resent_after_a_leader_change_is_counted_once() {
     assert_eq!(restored, driven.cluster);
     driven.cluster = restored;
     assert_eq!(driven.apply(frame(1)), first);
-    // A restarted worker reports the run again in the first frame of its new incarnation.
+    // A restarted worker reports the range again in the first frame of its new incarnation.
     driven.apply(Command::Register(worker(2)));
     driven.apply(frame(2));
     let counted = driven.cluster.jobs[&id].attempts.iter().next().map(|(_, kept)| kept.failed);

@@ -97,12 +97,12 @@ fn reports_of_a_forgotten_worker_are_recorded_once() {
             worker: WORKER,
             incarnation: Incarnation(1),
             frame: 7,
-            runs: vec![reported(JOB, 0..6, 1, TaskState::Done)],
+            ranges: vec![reported(JOB, 0..6, 1, TaskState::Done)],
             segments: Vec::new(),
         });
     }
     assert_eq!(driven.cluster.jobs[&JOB].done.len(), 6);
-    driven.apply(Command::RunsLost { runs: vec![reported(JOB, 6..10, 2, TaskState::Done)] });
+    driven.apply(Command::RangesLost { ranges: vec![reported(JOB, 6..10, 2, TaskState::Done)] });
     assert_eq!(driven.cluster.jobs[&JOB].state, JobState::Done);
 }
 
@@ -148,7 +148,7 @@ fn slots_of_an_unresponsive_worker_count_again_when_it_registers() {
         worker: WORKER,
         incarnation: Incarnation(1),
         frame: 7,
-        runs: vec![reported(JOB, 0..6, 1, TaskState::Done)],
+        ranges: vec![reported(JOB, 0..6, 1, TaskState::Done)],
         segments: Vec::new(),
     });
     let unresponsive = |group, epoch, node, incarnation| Command::WorkersSilent {

@@ -3,7 +3,7 @@
 use consensus::StateMachine;
 use proto::ids::{RingVersion, StoreId};
 use proto::limits;
-use proto::messages::node::{OlderRing, RegisterRun, RingMember, RingReply};
+use proto::messages::node::{OlderRing, RegisterRange, RingMember, RingReply};
 use proto::register::{self, Part};
 use proto::ring::{Member, Ring};
 use proto::status::{RingState, RingUse};
@@ -121,7 +121,7 @@ impl AppliedCluster {
     fn reported(&self) -> DecodedRing {
         let bytes = self.cluster.rings.reply(&self.cluster.nodes, 1);
         let record = Records::of(&bytes).next().unwrap().unwrap();
-        let (reply, [members, addresses, older, older_members, runs]) =
+        let (reply, [members, addresses, older, older_members, ranges]) =
             record.open::<RingReply, 5>().unwrap();
         let ring = |version: u64, members: &[RingMember]| {
             let members: Vec<Member> = members.iter().map(Member::from).collect();
@@ -135,9 +135,9 @@ impl AppliedCluster {
         };
         let older = items_of::<OlderRing>(older).unwrap().iter().map(&mut read).collect();
         assert!(rest.is_empty());
-        let runs = items_of::<RegisterRun>(runs).unwrap();
-        let parts = runs.iter().flat_map(|run| {
-            std::iter::repeat_n(RingVersion(run.ring_version), run.part_count as usize)
+        let ranges = items_of::<RegisterRange>(ranges).unwrap();
+        let parts = ranges.iter().flat_map(|range| {
+            std::iter::repeat_n(RingVersion(range.ring_version), range.part_count as usize)
         });
         DecodedRing {
             newest: ring(reply.ring_version, items_of::<RingMember>(members).unwrap()),

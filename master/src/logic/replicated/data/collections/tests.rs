@@ -8,7 +8,7 @@ use proto::status::{ErrorCode, JobState, TaskState};
 
 use super::*;
 use crate::logic::replicated::applying::commands::{
-    ClientChange, Command, JobChange, ReportedRun, RingChange, Write,
+    ClientChange, Command, JobChange, ReportedRange, RingChange, Write,
 };
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::test_cluster::{TestCluster, WORKER, reported};
@@ -26,8 +26,8 @@ impl TestCluster {
     }
 
     fn done(&mut self, job: JobId, task: u64, segment: FileId, stored_round: u64) -> Output {
-        let run = reported(job, task..task + 1, 1, TaskState::Done);
-        self.complete(vec![ReportedRun { segment, stored_round, ..run }], Vec::new())
+        let range = reported(job, task..task + 1, 1, TaskState::Done);
+        self.complete(vec![ReportedRange { segment, stored_round, ..range }], Vec::new())
     }
 
     fn begin(&mut self, round: u64) -> JobId {
@@ -137,9 +137,9 @@ fn files_with_an_expired_stamp_are_refused() {
     assert!(matches!(driven.name("data", 5, 3), Output::Transaction { is_applied: true, .. }));
 
     // Another attempt must rewrite outputs that may have been deleted.
-    let Output::Runs { again, .. } = driven.done(JOB, 0, FileId(8), 1) else { panic!("a reply") };
+    let Output::Ranges { again, .. } = driven.done(JOB, 0, FileId(8), 1) else { panic!("a reply") };
     assert_eq!(again.len(), 1);
-    let Output::Runs { again, .. } = driven.done(JOB, 1, FileId(9), 2) else { panic!("a reply") };
+    let Output::Ranges { again, .. } = driven.done(JOB, 1, FileId(9), 2) else { panic!("a reply") };
     assert!(again.is_empty());
     let job = &driven.cluster.jobs[&JOB];
     assert_eq!((job.done.len(), job.lost_attempts, job.state), (1, 1, JobState::Running));

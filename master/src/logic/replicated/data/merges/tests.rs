@@ -9,7 +9,7 @@ use proto::time::{Duration, Instant};
 use super::*;
 use crate::logic::memory::backpressure::MergeBackpressure;
 use crate::logic::replicated::applying::commands::{
-    ClientChange, Command, JobChange, ReportedRun, ReportedSegment, Write,
+    ClientChange, Command, JobChange, ReportedRange, ReportedSegment, Write,
 };
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::{Cluster, FeedEntry};
@@ -42,7 +42,7 @@ impl TestCluster {
         let segment = FileId(u128::from(number) + 1);
         let tasks = number * 10..number * 10 + 10;
         self.complete(
-            vec![ReportedRun { segment, ..reported(job, tasks, 1, TaskState::Done) }],
+            vec![ReportedRange { segment, ..reported(job, tasks, 1, TaskState::Done) }],
             vec![],
         );
     }
@@ -170,8 +170,8 @@ fn late_accounting_segments_are_merged_too() {
         let tasks = number * 10..number * 10 + 10;
         driven.complete(vec![reported(JOB, tasks.clone(), 1, TaskState::Done)], vec![]);
         let file = FileId(u128::from(number) + 1);
-        let runs = vec![(JOB, tasks.start..tasks.start + 4), (JOB, tasks.start + 4..tasks.end)];
-        driven.complete(vec![], vec![ReportedSegment { file, runs, stored_round: 0 }]);
+        let ranges = vec![(JOB, tasks.start..tasks.start + 4), (JOB, tasks.start + 4..tasks.end)];
+        driven.complete(vec![], vec![ReportedSegment { file, ranges, stored_round: 0 }]);
     }
     assert_eq!(driven.tasks().len(), 1);
 }
@@ -236,8 +236,9 @@ fn a_merge_whose_worker_is_lost_is_dispatched_again() {
     let mut driven = TestCluster::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
     let (task, ..) = driven.tasks()[0];
-    let lost = ReportedRun { cause: Cause::CutOff, ..reported(task, 0..1, 1, TaskState::Lost) };
-    let Output::Runs { again, .. } = driven.apply(&Command::RunsLost { runs: vec![lost] }) else {
+    let lost = ReportedRange { cause: Cause::CutOff, ..reported(task, 0..1, 1, TaskState::Lost) };
+    let Output::Ranges { again, .. } = driven.apply(&Command::RangesLost { ranges: vec![lost] })
+    else {
         panic!("runs are answered by runs");
     };
     assert_eq!(again.len(), 1);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use proto::ids::{MachineId, NodeId, RingVersion, StoreId};
 use proto::messages::node::{
-    OlderRing, RegisterRun, RingMember, RingNode, RingReply, RingStatus, StorageProgress,
+    OlderRing, RegisterRange, RingMember, RingNode, RingReply, RingStatus, StorageProgress,
 };
 use proto::record::encode;
 use proto::ring::PARTITION_COUNT;
@@ -88,11 +88,11 @@ impl Rings {
                 holds_blocks: self.use_of(*version).to_wire(),
             });
         }
-        let run = |run: &super::ShardRun| RegisterRun {
-            part_count: run.count,
-            ring_version: run.version.0,
+        let range = |range: &super::ShardRange| RegisterRange {
+            part_count: range.count,
+            ring_version: range.version.0,
         };
-        let runs: Vec<RegisterRun> = self.parts.iter().map(run).collect();
+        let ranges: Vec<RegisterRange> = self.parts.iter().map(range).collect();
         let reply = RingReply {
             ring_version: self.newest.0,
             partition_count: PARTITION_COUNT,
@@ -108,7 +108,7 @@ impl Rings {
             addresses.as_bytes(),
             bytes_of(&older),
             bytes_of(&older_members),
-            bytes_of(&runs),
+            bytes_of(&ranges),
         ];
         encode(&reply, &parts)
     }

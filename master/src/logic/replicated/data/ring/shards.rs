@@ -12,7 +12,7 @@ use proto::register;
 use proto::register::Part;
 use proto::ring::Ring;
 
-use super::{Rings, ShardRun, VersionMember, placement};
+use super::{Rings, ShardRange, VersionMember, placement};
 use crate::logic::replicated::applying::commands::ShardMove;
 
 /// The replicas of a shard. The store is included because a node with a new store has lost its
@@ -24,14 +24,14 @@ impl Rings {
     pub(super) fn begin_parts(&mut self) {
         let first = self.ring(self.newest);
         let count = first.map_or(0, |ring| register::part_count(&ring));
-        self.parts = vec![ShardRun { count, version: self.newest }];
+        self.parts = vec![ShardRange { count, version: self.newest }];
     }
 
     /// Returns the number of shards that do not use the newest version yet.
     #[must_use]
     pub fn unmoved_shard_count(&self) -> u64 {
-        let elsewhere = self.parts.iter().filter(|run| run.version != self.newest);
-        elsewhere.map(|run| u64::from(run.count)).sum()
+        let elsewhere = self.parts.iter().filter(|range| range.version != self.newest);
+        elsewhere.map(|range| u64::from(range.count)).sum()
     }
 
     /// Returns the stores that unmoved shards use, and that are gone for good: an admin has removed
@@ -128,26 +128,27 @@ impl Rings {
 
     /// Returns the active version of each shard.
     pub(super) fn active(&self) -> Vec<RingVersion> {
-        let versions = |run: &ShardRun| std::iter::repeat_n(run.version, run.count as usize);
+        let versions =
+            |range: &ShardRange| std::iter::repeat_n(range.version, range.count as usize);
         self.parts.iter().flat_map(versions).collect()
     }
 
     fn set_active(&mut self, active: &[RingVersion]) {
-        let runs = active.chunk_by(|one, other| one == other);
-        let run = |same: &[RingVersion]| {
+        let ranges = active.chunk_by(|one, other| one == other);
+        let range = |same: &[RingVersion]| {
             let count = u32::try_from(same.len()).ok()?;
-            same.first().map(|&version| ShardRun { count, version })
+            same.first().map(|&version| ShardRange { count, version })
         };
-        self.parts = runs.filter_map(run).collect();
+        self.parts = ranges.filter_map(range).collect();
     }
 
     /// Panics if the state of the shards is inconsistent.
     pub(super) fn check_parts(&self) {
-        let count: u32 = self.parts.iter().map(|run| run.count).sum();
+        let count: u32 = self.parts.iter().map(|range| range.count).sum();
         let all = self.ring(self.newest).map_or(0, |ring| register::part_count(&ring));
         assert_eq!(count, all, "every part goes by a version");
         let is_merged =
-            |pair: &[ShardRun]| matches!(pair, [one, other] if one.version != other.version);
+            |pair: &[ShardRange]| matches!(pair, [one, other] if one.version != other.version);
         assert!(self.parts.windows(2).all(is_merged), "runs are as long as they can be");
     }
 }

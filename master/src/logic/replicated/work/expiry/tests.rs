@@ -84,9 +84,9 @@ fn read_jobs_are_remembered_as_ranges_and_never_run_again() {
     finish(&mut cluster, 31..32, "anna", "named");
     finish(&mut cluster, 32..33, "ben", "");
     submit(&mut cluster, JobId(33), "anna", "");
-    for (first, last, runs) in [(1, 10, 1), (21, 40, 2), (5, 25, 1)] {
+    for (first, last, ranges) in [(1, 10, 1), (21, 40, 2), (5, 25, 1)] {
         assert_eq!(change(&mut cluster, read(first, last)), Output::done(cluster.applied));
-        assert_eq!(cluster.remembered_count(), runs);
+        assert_eq!(cluster.remembered_count(), ranges);
     }
     assert!(cluster.jobs.keys().map(|job| job.0).eq(31..34));
     let mut cluster = Cluster::restore(&Cluster::encode(&cluster)).unwrap();

@@ -17,8 +17,8 @@ fn job(change: impl FnOnce(&mut JobDescription)) -> Job {
 
 /// Reports an attempt of one task. Returns true if the task must be dispatched again.
 fn report(job: &mut Job, task: u64, attempt: u64, state: TaskState) -> bool {
-    let run = reported(JobId(1), task..task + 1, attempt, state);
-    let recorded = job.record(&run);
+    let range = reported(JobId(1), task..task + 1, attempt, state);
+    let recorded = job.record(&range);
     job.check_invariants();
     !recorded.again.is_empty()
 }
@@ -42,7 +42,7 @@ fn a_task_fails_when_its_retries_are_used_up_and_not_before() {
 #[test]
 fn an_attempt_that_reached_its_time_limit_uses_up_a_retry() {
     let mut job = job(|it| it.retries = 1);
-    let run = |attempt| ReportedRun {
+    let range = |attempt| ReportedRange {
         job: JobId(1),
         tasks: 0..1,
         attempt,
@@ -53,8 +53,8 @@ fn an_attempt_that_reached_its_time_limit_uses_up_a_retry() {
         segment: FileId(0),
         stored_round: 0,
     };
-    assert!(!job.record(&run(1)).again.is_empty());
-    assert!(job.record(&run(2)).again.is_empty());
+    assert!(!job.record(&range(1)).again.is_empty());
+    assert!(job.record(&range(2)).again.is_empty());
     let how = Failure { exit_code: -9, cause: Cause::TimeLimit };
     assert!(job.failed[&how].contains(0));
 }
@@ -90,7 +90,7 @@ fn a_repeated_report_counts_once() {
         for _ in 0..5 {
             assert!(report(&mut job, 0, 1, state), "{state}");
         }
-        let attempts = job.attempts.next_run(0..1).expect("it is remembered").1.clone();
+        let attempts = job.attempts.next_range(0..1).expect("it is remembered").1.clone();
         assert_eq!(attempts.ended(), 1, "{state}");
     }
 }
@@ -111,7 +111,7 @@ fn a_superseded_attempt_can_only_succeed() {
 fn the_first_completion_wins_and_a_finished_task_stays_finished() {
     let mut job = job(|_| {});
     assert!(!report(&mut job, 0, 1, TaskState::Failed));
-    let late = ReportedRun {
+    let late = ReportedRange {
         job: JobId(1),
         tasks: 0..2,
         attempt: 2,
@@ -153,7 +153,7 @@ fn lost_attempts_fail_a_task_only_beyond_their_own_limit() {
     for attempt in 1..=limit {
         assert!(report(&mut job, 0, attempt, TaskState::Lost), "attempt {attempt}");
     }
-    let remembered = job.attempts.next_run(0..1).expect("it is remembered").1.lost.len();
+    let remembered = job.attempts.next_range(0..1).expect("it is remembered").1.lost.len();
     assert_eq!(remembered as u64, limit, "what is kept is bounded by the limit");
     assert!(!report(&mut job, 0, limit + 1, TaskState::Lost));
     assert!(is_failed(&job, 0));
@@ -172,11 +172,11 @@ fn returned_attempts_are_not_counted() {
 }
 
 #[test]
-fn lost_attempts_are_counted_once_per_task_however_the_run_is_split() {
+fn lost_attempts_are_counted_once_per_task_however_the_range_is_split() {
     let mut job = job(|_| {});
     assert!(!report(&mut job, 3, 1, TaskState::Done));
     assert!(report(&mut job, 5, 1, TaskState::Lost));
-    let lost = ReportedRun {
+    let lost = ReportedRange {
         job: JobId(1),
         tasks: 0..TASKS,
         attempt: 2,
@@ -221,9 +221,9 @@ fn the_attempts_before_an_outcome_are_remembered() {
         let mut pieces = Vec::new();
         let mut at = 0;
         while at < TASKS {
-            let (run, count) = job.earlier_attempts(at..TASKS);
-            at = run.end;
-            pieces.push((run.end, count));
+            let (range, count) = job.earlier_attempts(at..TASKS);
+            at = range.end;
+            pieces.push((range.end, count));
         }
         pieces
     };

@@ -10,7 +10,7 @@ use proto::wire::bytes_of;
 
 use super::*;
 use crate::logic::replicated::applying::commands::{
-    ClientChange, Command, ReportedRun, RequestKey,
+    ClientChange, Command, ReportedRange, RequestKey,
 };
 use crate::logic::replicated::work::grants::{FeedEntry, OPEN_GRANTS};
 use crate::logic::replicated::work::retention::RETENTION_US;
@@ -69,7 +69,7 @@ impl Masters {
     fn end(&mut self, id: u128, tasks: Range<u64>, exit_code: i32) {
         let state = if exit_code == 0 { TaskState::Done } else { TaskState::Failed };
         let (job, cause, segment) = (JobId(id), Cause::None, FileId(0));
-        let run = ReportedRun {
+        let range = ReportedRange {
             job,
             tasks,
             attempt: 1,
@@ -80,7 +80,7 @@ impl Masters {
             segment,
             stored_round: 0,
         };
-        self.apply(Command::RunsLost { runs: vec![run] });
+        self.apply(Command::RangesLost { ranges: vec![range] });
     }
 
     fn reuse(&mut self, id: u128, name: &str) {
@@ -142,7 +142,7 @@ fn of_two_open_retries_the_later_one_is_marked_and_together_they_start_a_waiting
     assert!(masters.waits(2));
     let overtaken = |id| {
         let set = &masters.cluster.jobs[&JobId(id)].added.overtaken;
-        Vec::from_iter(set.runs(0..9).flatten())
+        Vec::from_iter(set.ranges(0..9).flatten())
     };
     assert_eq!([3, 4].map(overtaken), [[0], [1]]);
     let [one, other] = [3, 4].map(|id| masters.cluster.jobs[&JobId(id)].added.result_us);
@@ -265,7 +265,7 @@ fn a_task_that_saves_checkpoints_outlasts_any_number_of_workers_and_the_most_wor
             masters.ask(ClientChange::Message { record: encode(&save, &[]) });
         }
         let state = if attempt % 2 == 0 { TaskState::Lost } else { TaskState::Crashed };
-        let run = ReportedRun {
+        let range = ReportedRange {
             job,
             tasks: 0..1,
             attempt,
@@ -276,7 +276,7 @@ fn a_task_that_saves_checkpoints_outlasts_any_number_of_workers_and_the_most_wor
             segment: FileId(0),
             stored_round: 0,
         };
-        masters.apply(Command::RunsLost { runs: vec![run] });
+        masters.apply(Command::RangesLost { ranges: vec![range] });
     }
     let restored = Cluster::restore(&Cluster::encode(&masters.cluster)).unwrap();
     let works = |cluster: &Cluster| {

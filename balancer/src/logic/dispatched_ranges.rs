@@ -1,31 +1,31 @@
-//! Indexes the dispatched runs by worker and counts the tasks that occupy slots.
+//! Indexes the dispatched ranges by worker and counts the tasks that occupy slots.
 //!
 //! With this index, handling a worker's heartbeat or failure takes time proportional to that
-//! worker's runs, not the whole group's. All of its data derives from `tasks.rs`.
+//! worker's ranges, not the whole group's. All of its data derives from `tasks.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::ids::{JobId, NodeId};
-use proto::messages::task::TaskRun;
+use proto::messages::task::AttemptRange;
 use proto::status::TaskState;
 
 use super::locality::Locality;
 
-/// The state of a dispatched run.
+/// The state of a dispatched range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DispatchState {
-    /// The run is in transit to its worker, queued there, or running.
+    /// The range is in transit to its worker, queued there, or running.
     Busy,
-    /// The run has ended, and its outcome is on the way to the masters.
+    /// The range has ended, and its outcome is on the way to the masters.
     Free,
-    /// The worker does not have the run, so the balancer asks the masters for its outcome. Holds
+    /// The worker does not have the range, so the balancer asks the masters for its outcome. Holds
     /// the state to report: *lost* or *returned*.
     Asked(TaskState),
 }
 
 /// Consecutive tasks that were dispatched together and are not settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DispatchedRun {
+pub struct DispatchedRange {
     /// The index after the last task. The first task is the key in the map.
     pub end: u64,
     pub attempt: u64,
@@ -40,27 +40,27 @@ pub struct DispatchedRun {
     pub locality: Locality,
 }
 
-impl DispatchedRun {
+impl DispatchedRange {
     /// Returns true if `other` differs only in its range of tasks.
-    pub(super) fn is_like(&self, other: &DispatchedRun) -> bool {
-        DispatchedRun { end: 0, ..*self } == DispatchedRun { end: 0, ..*other }
+    pub(super) fn is_like(&self, other: &DispatchedRange) -> bool {
+        DispatchedRange { end: 0, ..*self } == DispatchedRange { end: 0, ..*other }
     }
 }
 
-/// The dispatched runs by worker.
+/// The dispatched ranges by worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct HeldIndex {
     /// The workers whose load has changed since `worker_queue.rs` last learned of it.
     pub(super) changed: BTreeSet<NodeId>,
-    runs: BTreeMap<NodeId, BTreeSet<(JobId, u64)>>,
+    ranges: BTreeMap<NodeId, BTreeSet<(JobId, u64)>>,
     asked: BTreeSet<(NodeId, JobId, u64)>,
     /// The number of tasks that occupy or wait for a slot, by worker and job.
     busy: BTreeMap<NodeId, BTreeMap<JobId, u64>>,
 }
 
 impl HeldIndex {
-    pub(super) fn add(&mut self, job: JobId, first: u64, dispatched: &DispatchedRun) {
-        self.runs.entry(dispatched.worker).or_default().insert((job, first));
+    pub(super) fn add(&mut self, job: JobId, first: u64, dispatched: &DispatchedRange) {
+        self.ranges.entry(dispatched.worker).or_default().insert((job, first));
         match dispatched.stage {
             DispatchState::Busy => {
                 self.changed.insert(dispatched.worker);
@@ -74,11 +74,11 @@ impl HeldIndex {
         }
     }
 
-    pub(super) fn remove(&mut self, job: JobId, first: u64, dispatched: &DispatchedRun) {
-        if let Some(runs) = self.runs.get_mut(&dispatched.worker) {
-            runs.remove(&(job, first));
-            if runs.is_empty() {
-                self.runs.remove(&dispatched.worker);
+    pub(super) fn remove(&mut self, job: JobId, first: u64, dispatched: &DispatchedRange) {
+        if let Some(ranges) = self.ranges.get_mut(&dispatched.worker) {
+            ranges.remove(&(job, first));
+            if ranges.is_empty() {
+                self.ranges.remove(&dispatched.worker);
             }
         }
         match dispatched.stage {
@@ -102,12 +102,12 @@ impl HeldIndex {
         }
     }
 
-    /// Returns the first task of each of a worker's runs, ordered by job and task.
-    pub(super) fn runs_of(&self, worker: NodeId) -> impl Iterator<Item = (JobId, u64)> + '_ {
-        self.runs.get(&worker).into_iter().flatten().copied()
+    /// Returns the first task of each of a worker's ranges, ordered by job and task.
+    pub(super) fn ranges_of(&self, worker: NodeId) -> impl Iterator<Item = (JobId, u64)> + '_ {
+        self.ranges.get(&worker).into_iter().flatten().copied()
     }
 
-    /// Returns the runs to ask the masters about, ordered by worker.
+    /// Returns the ranges to ask the masters about, ordered by worker.
     pub(super) fn asked(&self) -> impl Iterator<Item = (NodeId, JobId, u64)> + '_ {
         self.asked.iter().copied()
     }
@@ -128,7 +128,7 @@ impl HeldIndex {
     }
 }
 
-/// Returns true if a listed run occupies or waits for a slot.
-pub(super) fn is_busy(run: &TaskRun) -> bool {
-    matches!(TaskState::from_wire(run.state), Some(TaskState::Queued | TaskState::Running))
+/// Returns true if a listed range occupies or waits for a slot.
+pub(super) fn is_busy(range: &AttemptRange) -> bool {
+    matches!(TaskState::from_wire(range.state), Some(TaskState::Queued | TaskState::Running))
 }
