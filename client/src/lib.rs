@@ -10,7 +10,7 @@
 //! - Submitting: [`Client::put_input`] stores an input, and [`Client::submission`] builds the request.
 //! - Controlling: [`Client::change`] holds, releases and forgets jobs. [`Client::retry`] builds a
 //!   submission from the failed tasks of a job. [`Client::whole`] returns a job with its retries, a
-//!   [`Lineage`], which the methods named `…_in` read. A method that takes a UUID reads one job alone.
+//!   [`WholeJob`], which the methods named `…_in` read. A method that takes a UUID reads one job alone.
 //! - Results: [`Client::outputs`] reads task outputs, [`Results`] reads them as tasks end, and
 //!   [`Client::accounting`] reads resource use.
 //! - Monitoring: [`Client::watch`] waits for changes of many jobs, [`Client::workers`] reports
@@ -95,7 +95,7 @@ pub use crate::jobs::whole::attempts::StoredAttempt;
 pub use crate::jobs::whole::old_workers::Doubt;
 pub use crate::logic::check::space::{SpaceTallies, SpaceTally};
 pub use crate::logic::lock::{LockMode, LockStatus};
-pub use crate::logic::whole::{Lineage, Part, Portion};
+pub use crate::logic::whole::{Part, Portion, WholeJob};
 pub use crate::notes::{CATALOGUE, CatalogueEntry, Code, RunReason, write_notice};
 pub use crate::notes::{NoteKind, Notes};
 pub use crate::results::accounting::Accounting;

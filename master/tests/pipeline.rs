@@ -18,8 +18,8 @@ use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};
 use proto::description::{JobDescription, Noop, Runtime};
 use proto::ids::{ClusterId, Incarnation, JobId, NodeId, RequestId};
 use proto::messages::job::{
-    JobAccepted, JobCancel, JobDescribe, JobDescribed, JobQuery, JobStatus, JobSubmit, SegmentFold,
-    SegmentFolded,
+    JobAccepted, JobCancel, JobDescribe, JobDescribed, JobQuery, JobStatus, JobSubmit,
+    SegmentMerge, SegmentMerged,
 };
 use proto::messages::keyspace::{KeyResult, KeyTransaction, KeyWrite};
 use proto::messages::node::{
@@ -611,26 +611,26 @@ fn a_worker_is_refused_as_busy_until_segments_are_merged() {
         report(&mut driven, 5);
         driven.heard(WORKER, |_, error: ErrorReply| {
             assert_eq!({ error.code }, ErrorCode::Busy.to_wire());
-            assert!(error.retry_after_ms >= 1_000, "a fold takes its time");
+            assert!(error.retry_after_ms >= 1_000, "a merge takes its time");
         });
     }
     // The first merge covers the first two segments. Its result is accepted only on behalf of a
     // worker.
-    let merge = SegmentFold {
+    let merge = SegmentMerge {
         job_uuid: job.to_wire(),
-        fold: 1,
+        merge: 1,
         segment_uuid: WireUuid::new(99),
         segment_count: 2,
-        ..SegmentFold::default()
+        ..SegmentMerge::default()
     };
     driven.say(CLIENT, encode(&merge, &[]));
     driven.heard(CLIENT, |_, error: ErrorReply| {
         assert_eq!({ error.code }, ErrorCode::NotAllowed.to_wire());
     });
     let worker = NodeId(700).to_wire();
-    let merge = SegmentFold { worker_uuid: worker, worker_incarnation: 1, ..merge };
+    let merge = SegmentMerge { worker_uuid: worker, worker_incarnation: 1, ..merge };
     driven.say(CLIENT, encode(&merge, &[]));
-    driven.heard(CLIENT, |_, merged: SegmentFolded| assert_eq!(merged.is_listed, 1));
+    driven.heard(CLIENT, |_, merged: SegmentMerged| assert_eq!(merged.is_listed, 1));
     report(&mut driven, 5);
     driven.heard(WORKER, |_, reply: WorkerStatusReply| assert_eq!({ reply.frame }, 5));
 }

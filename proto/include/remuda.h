@@ -50,6 +50,16 @@ struct attempt_log {
     int32_t exit_code;
 };
 
+/* Consecutive tasks of one job handled together. */
+struct attempt_range {
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t first_task;
+    uint64_t task_count;
+    uint64_t attempt;
+    uint8_t state;
+};
+
 /* A job that another job waits for. */
 struct awaited_job {
     uint64_t job_uuid_upper;
@@ -154,7 +164,7 @@ struct minute_count {
 };
 
 /* Consecutive tasks with most of their inputs' bytes on the same machine. */
-struct near_run {
+struct near_range {
     uint64_t machine_uuid_upper;
     uint64_t machine_uuid_lower;
     uint64_t first_task;
@@ -371,16 +381,6 @@ struct task_range {
     uint64_t task_count;
 };
 
-/* Consecutive tasks of one job handled together. */
-struct task_run {
-    uint64_t job_uuid_upper;
-    uint64_t job_uuid_lower;
-    uint64_t first_task;
-    uint64_t task_count;
-    uint64_t attempt;
-    uint8_t state;
-};
-
 /* A job that a client watches, with the job's state as the client knows it. */
 struct watched_job {
     uint64_t job_uuid_upper;
@@ -390,7 +390,7 @@ struct watched_job {
     uint64_t position;
 };
 
-/* As given. Dispatches a run of consecutive tasks of one job to a worker. */
+/* As given. Dispatches a range of consecutive tasks of one job to a worker. */
 struct worker_request {
     struct generic_message header;
     uint64_t job_uuid_upper;
@@ -412,7 +412,7 @@ struct worker_request_extended {
     uint64_t job_task_count;
     uint64_t attempt;
     uint64_t epoch;
-    uint64_t deal;
+    uint64_t dispatch;
     uint64_t worker_incarnation;
     uint64_t assignment;
     uint64_t group;
@@ -422,9 +422,9 @@ struct worker_request_extended {
     uint8_t may_overlap;
 };
 
-/* As given. Reports the outcome of a run of tasks. Reports are sent in numbered *status frames*.
- * The worker sends one frame at a time, and resends the same records to the current leader until
- * it receives `worker_status_reply`. */
+/* As given. Reports the outcome of a range of tasks. Reports are sent in numbered *status
+ * frames*. The worker sends one frame at a time, and resends the same records to the current
+ * leader until it receives `worker_status_reply`. */
 struct worker_status {
     struct generic_message header;
     uint64_t job_uuid_upper;
@@ -786,13 +786,13 @@ struct key_entry {
 };
 
 /* Replaces the segments of a merge with one durable segment that holds their accepted results.
- * Answered by `segment_folded`. Repeating the request is harmless. */
-struct segment_fold {
+ * Answered by `segment_merged`. Repeating the request is harmless. */
+struct segment_merge {
     struct generic_message header;
     struct envelope envelope;
     uint64_t job_uuid_upper;
     uint64_t job_uuid_lower;
-    uint64_t fold;
+    uint64_t merge;
     uint64_t session_index;
     uint64_t segment_uuid_upper;
     uint64_t segment_uuid_lower;
@@ -803,8 +803,8 @@ struct segment_fold {
     uint64_t stored_round;
 };
 
-/* Answers `segment_fold`. */
-struct segment_folded {
+/* Answers `segment_merge`. */
+struct segment_merged {
     struct generic_message header;
     struct envelope envelope;
     uint64_t index;
@@ -1010,7 +1010,7 @@ struct lease_renew {
     uint32_t worker_count;
     uint32_t reachable_count;
     uint32_t slot_count;
-    uint64_t dealt_count;
+    uint64_t dispatched_count;
     uint64_t running_count;
     uint8_t reserved_1;
     uint64_t reserved_2;
@@ -1064,28 +1064,28 @@ struct feed_batch {
     uint64_t jobs_length;
 };
 
-/* Reports runs whose outcome a balancer cannot determine, because their worker is unresponsive
- * or a dispatch was lost. The leader counts a run as lost if its `state` is *lost*. Answered by
- * `runs_unfinished`. */
-struct runs_lost {
+/* Reports ranges whose outcome a balancer cannot determine, because their worker is unresponsive
+ * or a dispatch was lost. The leader counts a range as lost if its `state` is *lost*. Answered
+ * by `ranges_unfinished`. */
+struct ranges_lost {
     struct generic_message header;
     struct envelope envelope;
     uint64_t group;
     uint64_t epoch;
     uint64_t worker_uuid_upper;
     uint64_t worker_uuid_lower;
-    uint64_t run_count;
+    uint64_t range_count;
 };
 
-/* Answers `runs_lost` with the runs that have no outcome yet and must be dispatched again. */
-struct runs_unfinished {
+/* Answers `ranges_lost` with the ranges that have no outcome yet and must be dispatched again. */
+struct ranges_unfinished {
     struct generic_message header;
     struct envelope envelope;
     uint64_t index;
-    uint64_t run_count;
+    uint64_t range_count;
 };
 
-/* Confirms that the status frame is committed. Runs that are not listed are final: they were
+/* Confirms that the status frame is committed. Ranges that are not listed are final: they were
  * recorded, or had already finished in another way. */
 struct worker_status_reply {
     struct generic_message header;
@@ -1093,7 +1093,7 @@ struct worker_status_reply {
     uint64_t worker_incarnation;
     uint64_t frame;
     uint64_t index;
-    uint64_t run_count;
+    uint64_t range_count;
     uint32_t pause_ms;
 };
 
@@ -1105,13 +1105,13 @@ struct worker_heartbeat {
     uint64_t worker_incarnation;
     uint64_t assignment;
     uint64_t epoch;
-    uint64_t deal_echo;
+    uint64_t dispatch_echo;
     uint32_t slot_count;
     uint32_t free_slot_count;
     uint64_t cpu_milli;
     uint64_t memory_bytes;
     uint8_t refusing;
-    uint64_t run_count;
+    uint64_t range_count;
     uint64_t group;
     uint64_t foreign_count;
     uint64_t round_trip_us;
@@ -1131,8 +1131,8 @@ struct worker_heartbeat_reply {
     struct generic_message header;
     struct envelope envelope;
     uint64_t epoch;
-    uint64_t last_deal;
-    uint64_t run_count;
+    uint64_t last_dispatch;
+    uint64_t range_count;
     uint64_t assignment;
     uint32_t stretch_ms;
 };
@@ -1144,7 +1144,7 @@ struct task_free {
     struct envelope envelope;
     uint64_t worker_incarnation;
     uint64_t busy_us;
-    uint64_t run_count;
+    uint64_t range_count;
     uint8_t cannot_start;
 };
 
@@ -1153,15 +1153,15 @@ struct task_settled {
     struct generic_message header;
     struct envelope envelope;
     uint64_t worker_incarnation;
-    uint64_t run_count;
+    uint64_t range_count;
 };
 
-/* Asks a worker to return the tasks of these runs that it has not started. */
+/* Asks a worker to return the tasks of these ranges that it has not started. */
 struct task_recall {
     struct generic_message header;
     struct envelope envelope;
     uint64_t epoch;
-    uint64_t run_count;
+    uint64_t range_count;
 };
 
 /* Returns tasks that the worker has not started and will not start. Sent in reply to
@@ -1170,7 +1170,7 @@ struct task_returned {
     struct generic_message header;
     struct envelope envelope;
     uint64_t worker_incarnation;
-    uint64_t run_count;
+    uint64_t range_count;
 };
 
 /* Reports a durable segment that holds the accounting, and any outputs, of tasks of one job
@@ -1185,7 +1185,7 @@ struct worker_segment {
     uint32_t frame_count;
     uint64_t segment_uuid_upper;
     uint64_t segment_uuid_lower;
-    uint64_t run_count;
+    uint64_t range_count;
     uint64_t stored_round;
 };
 
@@ -1252,7 +1252,7 @@ struct locality_reply {
     uint64_t job_uuid_lower;
     uint64_t first_task;
     uint64_t task_count;
-    uint64_t run_count;
+    uint64_t range_count;
 };
 
 /* Lists a worker's named resources. Follows each `worker_heartbeat` of a worker that has any. */
@@ -2692,8 +2692,8 @@ enum remuda_message_type {
     REMUDA_KEY_RESULT = 0x21,
     REMUDA_KEY_RANGE = 0x22,
     REMUDA_KEY_ENTRY = 0x23,
-    REMUDA_SEGMENT_FOLD = 0x24,
-    REMUDA_SEGMENT_FOLDED = 0x25,
+    REMUDA_SEGMENT_MERGE = 0x24,
+    REMUDA_SEGMENT_MERGED = 0x25,
     REMUDA_NODE_FORGET = 0x26,
     REMUDA_NODE_FORGOTTEN = 0x27,
     REMUDA_RING_CHANGE = 0x28,
@@ -2713,8 +2713,8 @@ enum remuda_message_type {
     REMUDA_LEASE_REPLY = 0x39,
     REMUDA_FEED_PULL = 0x3a,
     REMUDA_FEED_BATCH = 0x3b,
-    REMUDA_RUNS_LOST = 0x3c,
-    REMUDA_RUNS_UNFINISHED = 0x3d,
+    REMUDA_RANGES_LOST = 0x3c,
+    REMUDA_RANGES_UNFINISHED = 0x3d,
     REMUDA_WORKER_STATUS_REPLY = 0x40,
     REMUDA_WORKER_HEARTBEAT = 0x41,
     REMUDA_WORKER_HEARTBEAT_REPLY = 0x42,
@@ -3109,25 +3109,26 @@ enum remuda_output_kind {
 };
 
 enum remuda_verdict {
-    /* The run was recorded, or had already finished in another way; no further action is needed. */
+    /* The range was recorded, or had already finished in another way; no further action is
+     * needed. */
     REMUDA_VERDICT_FINAL = 0,
-    /* The run is unfinished and returns to the queue for a new attempt. */
+    /* The range is unfinished and returns to the queue for a new attempt. */
     REMUDA_VERDICT_AGAIN = 1,
     /* Like `again`, and the new attempt gets the job's second size of memory. */
     REMUDA_VERDICT_LARGER = 2,
-    /* Follows another verdict in `runs_unfinished`: an attempt that the balancer has not named
+    /* Follows another verdict in `ranges_unfinished`: an attempt that the balancer has not named
      * was counted as lost, and may still be alive. */
     REMUDA_VERDICT_LOST_BEFORE = 3,
 };
 
 enum remuda_order {
-    /* Keep the run and continue. */
+    /* Keep the range and continue. */
     REMUDA_ORDER_KEEP = 0,
-    /* Kill the run's tasks and discard it: it was cancelled, finished elsewhere or superseded. */
+    /* Kill the range's tasks and discard it: it was cancelled, finished elsewhere or superseded. */
     REMUDA_ORDER_KILL = 1,
-    /* Report no failure of the run's tasks for 5 s: an older attempt may still succeed. */
+    /* Report no failure of the range's tasks for 5 s: an older attempt may still succeed. */
     REMUDA_ORDER_WAIT = 2,
-    /* Stop the run's task as at a cancellation, and return it. Also return all waiting tasks. */
+    /* Stop the range's task as at a cancellation, and return it. Also return all waiting tasks. */
     REMUDA_ORDER_REQUEUE = 3,
     /* The job's tasks have a time limit of `first_task` microseconds. It may differ from the
      * dispatch's. */
@@ -3317,6 +3318,7 @@ enum remuda_offer_state {
 
 static_assert(sizeof(struct generic_message) == 25, "packed");
 static_assert(sizeof(struct attempt_log) == 50, "packed");
+static_assert(sizeof(struct attempt_range) == 41, "packed");
 static_assert(sizeof(struct awaited_job) == 33, "packed");
 static_assert(sizeof(struct cause_count) == 9, "packed");
 static_assert(sizeof(struct checkpoint_entry) == 65, "packed");
@@ -3329,7 +3331,7 @@ static_assert(sizeof(struct key_write) == 17, "packed");
 static_assert(sizeof(struct lacking_replica) == 38, "packed");
 static_assert(sizeof(struct map_cell) == 24, "packed");
 static_assert(sizeof(struct minute_count) == 16, "packed");
-static_assert(sizeof(struct near_run) == 32, "packed");
+static_assert(sizeof(struct near_range) == 32, "packed");
 static_assert(sizeof(struct offered_block) == 30, "packed");
 static_assert(sizeof(struct older_ring) == 17, "packed");
 static_assert(sizeof(struct open_count) == 24, "packed");
@@ -3351,7 +3353,6 @@ static_assert(sizeof(struct storage_progress) == 160, "packed");
 static_assert(sizeof(struct task_activity) == 44, "packed");
 static_assert(sizeof(struct task_outcome) == 26, "packed");
 static_assert(sizeof(struct task_range) == 16, "packed");
-static_assert(sizeof(struct task_run) == 41, "packed");
 static_assert(sizeof(struct watched_job) == 40, "packed");
 static_assert(sizeof(struct worker_request) == 57, "packed");
 static_assert(sizeof(struct worker_request_extended) == 172, "packed");
@@ -3386,8 +3387,8 @@ static_assert(sizeof(struct key_transaction) == 97, "packed");
 static_assert(sizeof(struct key_result) == 66, "packed");
 static_assert(sizeof(struct key_range) == 85, "packed");
 static_assert(sizeof(struct key_entry) == 81, "packed");
-static_assert(sizeof(struct segment_fold) == 145, "packed");
-static_assert(sizeof(struct segment_folded) == 66, "packed");
+static_assert(sizeof(struct segment_merge) == 145, "packed");
+static_assert(sizeof(struct segment_merged) == 66, "packed");
 static_assert(sizeof(struct node_forget) == 89, "packed");
 static_assert(sizeof(struct node_forgotten) == 65, "packed");
 static_assert(sizeof(struct ring_change) == 96, "packed");
@@ -3407,8 +3408,8 @@ static_assert(sizeof(struct lease_renew) == 143, "packed");
 static_assert(sizeof(struct lease_reply) == 120, "packed");
 static_assert(sizeof(struct feed_pull) == 105, "packed");
 static_assert(sizeof(struct feed_batch) == 114, "packed");
-static_assert(sizeof(struct runs_lost) == 97, "packed");
-static_assert(sizeof(struct runs_unfinished) == 73, "packed");
+static_assert(sizeof(struct ranges_lost) == 97, "packed");
+static_assert(sizeof(struct ranges_unfinished) == 73, "packed");
 static_assert(sizeof(struct worker_status_reply) == 93, "packed");
 static_assert(sizeof(struct worker_heartbeat) == 196, "packed");
 static_assert(sizeof(struct worker_heartbeat_reply) == 93, "packed");

@@ -22,7 +22,7 @@ use crate::messages::history::{
 use crate::messages::job::{
     AttemptList, AttemptQuery, AwaitedList, AwaitedQuery, ExplainQuery, ExplainReply, JobAccepted,
     JobCancel, JobChange, JobDescribe, JobDescribed, JobList, JobNews, JobQuery, JobStatus,
-    JobSubmit, JobWatch, JobsRead, ListEnd, SegmentFold, SegmentFolded, SegmentList, SegmentQuery,
+    JobSubmit, JobWatch, JobsRead, ListEnd, SegmentList, SegmentMerge, SegmentMerged, SegmentQuery,
     TaskOutcomes, TaskQuery,
 };
 use crate::messages::keyspace::{KeyEntry, KeyRange, KeyResult, KeyTransaction};
@@ -149,8 +149,8 @@ catalogue! {
     0x21 key_result                 KeyResult                master   -> client;
     0x22 key_range                  KeyRange                 reader   -> master: List => KeyEntry;
     0x23 key_entry                  KeyEntry                 master   -> client;
-    0x24 segment_fold               SegmentFold              upkeep   -> master: Again => SegmentFolded;
-    0x25 segment_folded             SegmentFolded            master   -> client;
+    0x24 segment_merge              SegmentMerge             upkeep   -> master: Again => SegmentMerged;
+    0x25 segment_merged             SegmentMerged            master   -> client;
     0x26 node_forget                NodeForget               leaver   -> master: Again => NodeForgotten;
     0x27 node_forgotten             NodeForgotten            master   -> client;
     0x28 ring_change                RingChange               admin    -> master: Once => RingChanged;

@@ -204,14 +204,14 @@ pub enum Runtime {
         length: u64,
     },
     /// Merges segments of a job into one segment. Only the masters submit such a job.
-    Fold {
+    Merge {
         /// The job that owns the segments.
         job: JobId,
         /// The number of the merge, under which the masters list its segments.
-        fold: u64,
+        merge: u64,
     },
     /// Computes the live set: the blocks that are still in use. Only the masters submit such a job.
-    Mark {
+    LiveSet {
         /// The garbage collection round.
         round: u64,
     },

@@ -133,7 +133,7 @@ happenings! {
     /// Claims that held the lock.
     LocksHeld = "locks held",
     /// Merges whose segment replaced the old ones.
-    Merges = "segments folded",
+    Merges = "segments merged",
     /// Tasks whose accounting and outputs were read back and compared.
     Results = "results read back",
     /// Tasks that went back to a balancer's queue.

@@ -181,7 +181,7 @@ fn balancer(noop: Noop, task_count: u64, reported: mpsc::Sender<(u8, u64)>) -> S
                     job_task_count: task_count,
                     attempt: 3 << 32 | 1,
                     epoch: 3,
-                    deal: 1,
+                    dispatch: 1,
                     worker_incarnation: beat.worker_incarnation,
                     assignment: beat.assignment,
                     group: 1,
@@ -193,7 +193,7 @@ fn balancer(noop: Noop, task_count: u64, reported: mpsc::Sender<(u8, u64)>) -> S
             }
             let reply = WorkerHeartbeatReply {
                 epoch: 3,
-                last_deal: 1,
+                last_dispatch: 1,
                 assignment: beat.assignment,
                 ..WorkerHeartbeatReply::default()
             };

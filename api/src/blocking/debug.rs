@@ -34,7 +34,7 @@ impl Job {
         if !is_trusted {
             // A retry has the code of the parts before it.
             let own = self.cluster.own_name()?;
-            let all = client.lineage(part)?;
+            let all = client.whole_of_original(part)?;
             let mut owners = all
                 .parts()
                 .iter()
@@ -68,7 +68,7 @@ impl Job {
         let end =
             whole.parts().iter().find(|it| it.id() == part).and_then(|it| it.summary.finished);
         for input in &options.results {
-            let source = client.lineage(input.job)?;
+            let source = client.whole_of_original(input.job)?;
             if end.is_some_and(|end| source.parts().iter().any(|it| it.summary.submitted > end)) {
                 notes.push(format!("the input {:?} may have more results than the task saw: its job was retried since", input.name));
             }

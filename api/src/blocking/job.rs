@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use client::logic::answers::JobSummary;
-use client::{Client, Lineage, Notes};
+use client::{Client, Notes, WholeJob};
 use proto::ids::JobId;
 use uuid::Uuid;
 
@@ -87,7 +87,7 @@ impl Job {
 
     /// Returns the job with its retries, in the form of package `client`.
     #[doc(hidden)]
-    pub fn whole(&self) -> Result<Lineage> {
+    pub fn whole(&self) -> Result<WholeJob> {
         Ok(self.client().whole(self.id)?)
     }
 

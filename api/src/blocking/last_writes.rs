@@ -4,7 +4,7 @@
 //! folder of `--in-place`, or save a checkpoint.
 
 use client::logic::live::Activity;
-use client::{Client, Lineage};
+use client::{Client, WholeJob};
 use node::clock::Clock;
 use node::logic::pace::IN_PLACE_WAIT;
 use proto::description::{DEFAULT_GRACE, LAST_SAVE_TIME, Options, Start};
@@ -33,7 +33,7 @@ impl Job {
 /// Works like [`Job::await_cancelled`], for some parts of a job.
 pub(super) fn await_cancelled(
     client: &Client,
-    whole: &Lineage,
+    whole: &WholeJob,
     options: &Options,
 ) -> Result<Option<String>> {
     let doubt = if matches!(options.start, Start::InPlace(_)) { OVERLAP } else { UNSAVED };
@@ -42,7 +42,7 @@ pub(super) fn await_cancelled(
 }
 
 /// Returns false if it stays unknown whether a cancelled task runs.
-fn await_stop(client: &Client, whole: &Lineage, grace: Duration) -> Result<bool> {
+fn await_stop(client: &Client, whole: &WholeJob, grace: Duration) -> Result<bool> {
     let is_cancelled = |running: &Activity| -> Result<bool> {
         if !whole.parts().iter().any(|part| part.id() == running.job) {
             return Ok(false);

@@ -29,9 +29,9 @@ impl Cluster {
         let named = self.job_to_use(job)?;
         let job = named.whole_job()?.summary()?;
         let client = self.client().with_replicas(replica_count).protecting();
-        let lineage = client.lineage(job.job)?;
+        let whole = client.whole_of_original(job.job)?;
         let mut cut = CutStreams::default();
-        let (pointer, round) = client.put_results_with(&lineage, &outputs.path, &mut cut)?;
+        let (pointer, round) = client.put_results_with(&whole, &outputs.path, &mut cut)?;
         client.set_name(name, pointer, round)?;
         let mut notes = incomplete(&job, cut.note());
         notes.extend(named.owner_note()?);

@@ -130,7 +130,7 @@ impl Job {
     }
 }
 
-fn failure(handle: &Job, whole: &client::Lineage) -> Error {
+fn failure(handle: &Job, whole: &client::WholeJob) -> Error {
     let client = handle.client();
     let job = &whole.summary();
     let JobSummary { job: id, task_count, done_count, failed_count, .. } = *job;

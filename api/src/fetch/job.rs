@@ -5,7 +5,7 @@ use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use client::{Client, Code, Lineage, Notes, TaskFiles, TreeProgress, output_length};
+use client::{Client, Code, Notes, TaskFiles, TreeProgress, WholeJob, output_length};
 use node::logic::numbering::Numbering;
 use node::text::first_few;
 use proto::description::{RESULT_OUTPUT, Runtime};
@@ -27,7 +27,7 @@ use crate::requests::transfer::Transferred;
 /// The done tasks of a job.
 struct Tasks<'a> {
     client: &'a Client,
-    whole: &'a Lineage,
+    whole: &'a WholeJob,
     /// The current folder. The record has absolute paths, so that all spellings of one are equal.
     here: &'a Path,
     placeholders: Placeholders<'a>,

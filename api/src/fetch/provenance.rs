@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use client::logic::jobs::JobSelector;
-use client::{Client, Lineage};
+use client::{Client, WholeJob};
 use proto::ids::JobId;
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,7 @@ pub(super) enum Conflict {
 }
 
 impl Provenance {
-    pub(super) fn of(client: &Client, whole: &Lineage) -> Result<Provenance> {
+    pub(super) fn of(client: &Client, whole: &WholeJob) -> Result<Provenance> {
         let summary = &whole.parts()[0].summary;
         let job = client.first_job(summary)?;
         let here = current_folder();

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::logic::jobs::Change;
-use client::{Client, Lineage, StepResult};
+use client::{Client, StepResult, WholeJob};
 use node::logic::ranges::{gaps, joined};
 use proto::flow::{self, TaskAddress};
 use proto::ids::{FileId, JobId};
@@ -92,7 +92,7 @@ pub(super) fn file_entry(name: &[u8], file: FileId, length: u64) -> Entry {
 }
 
 /// Returns `None` for a job that was forgotten, or never submitted.
-pub(super) fn find_job(client: &Client, job: JobId) -> Result<Option<Lineage>> {
+pub(super) fn find_job(client: &Client, job: JobId) -> Result<Option<WholeJob>> {
     match client.whole(job) {
         Err(error) if error.is_of_missing_job() => Ok(None),
         found => Ok(Some(found?)),
@@ -102,10 +102,10 @@ pub(super) fn find_job(client: &Client, job: JobId) -> Result<Option<Lineage>> {
 /// Visits the tasks of a job that have stored anything.
 pub(super) fn each_result(
     client: &Client,
-    job: &Lineage,
+    job: &WholeJob,
     mut visit: impl FnMut(u64, StepResult) -> Result<()>,
 ) -> Result<()> {
-    let mut outputs = client.outputs_in(job, Lineage::ALL);
+    let mut outputs = client.outputs_in(job, WholeJob::ALL);
     while let Some(task) = outputs.next_task()? {
         visit(task.task_index, StepResult::of(client, task.outputs)?)?;
     }
@@ -197,7 +197,7 @@ impl History {
                 continue;
             }
             let whole = find_job(client, job)?;
-            let mut parts = whole.iter().flat_map(Lineage::parts).rev();
+            let mut parts = whole.iter().flat_map(WholeJob::parts).rev();
             match parts.try_for_each(|part| client.change(part.id(), Change::Forget).map(drop)) {
                 Ok(()) => _ = self.jobs.remove(&job),
                 Err(error) if error.code().is_some() => {}

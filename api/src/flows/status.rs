@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::Lineage;
+use client::WholeJob;
 use client::logic::answers::OutcomeRange;
 use proto::flow::{Outcome, Report, Skip, TaskAddress};
 use proto::status::{Cause, TaskState};
@@ -170,7 +170,7 @@ impl RunReader {
         Ok(FlowStatus { skipped: findings.skipped, failed: findings.failed, ..status })
     }
 
-    fn outcomes(&self, job: &Lineage, reads_reports: bool) -> Result<JobOutcomes> {
+    fn outcomes(&self, job: &WholeJob, reads_reports: bool) -> Result<JobOutcomes> {
         let client = self.cluster.client();
         let ranges = Outcomes::of_whole(client, job, 0..job.task_count()).collect::<Result<_>>()?;
         let mut reports = BTreeMap::new();

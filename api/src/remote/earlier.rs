@@ -74,7 +74,7 @@ impl Transfers<'_> {
         }
         let orders = client.read_tree(tree)?;
         // The orders have the numbers of the first job, also for a retry.
-        let mut tasks = client.outputs_in(&whole, client::Lineage::ALL);
+        let mut tasks = client.outputs_in(&whole, client::WholeJob::ALL);
         while let Some(task) = tasks.next_task()? {
             let outputs = task.outputs.into_iter().filter_map(|it| match it.content {
                 OutputContent::File { file, length } => Some((it.name, (file, length))),

@@ -165,7 +165,7 @@ impl Transfers<'_> {
 /// Also returns a remark if a stream lacks its middle.
 pub fn gather(client: &Client, job: JobId, path: &[u8]) -> Result<(Pointer, Option<String>)> {
     let mut cut = CutStreams::default();
-    let (pointer, _) = client.put_results_with(&client.lineage(job)?, path, &mut cut)?;
+    let (pointer, _) = client.put_results_with(&client.whole_of_original(job)?, path, &mut cut)?;
     Ok((pointer, cut.note()))
 }
 

@@ -523,7 +523,7 @@ impl Balancer {
                 })
             });
         let mut running: Vec<AttemptRange> = running.collect();
-        let dealt_count =
+        let dispatched_count =
             self.tasks.jobs().map(|(_, job)| job.busy_count()).fold(0, u64::saturating_add);
         running.sort_by_key(|range| std::cmp::Reverse(range.task_count));
         running.truncate(RUNNING_JOBS);
@@ -535,7 +535,7 @@ impl Balancer {
             worker_count: count(self.workers.count()),
             reachable_count: count(self.workers.reachable_count()),
             slot_count: self.workers.slot_count(),
-            dealt_count,
+            dispatched_count,
             ..self.stopping.coverage(now)
         };
         encode(&renew, &[bytes_of(&running), bytes_of(&stopping)])

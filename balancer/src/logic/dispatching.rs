@@ -323,7 +323,7 @@ impl Balancer {
                 task_count: tasks.end - tasks.start,
                 attempt: dispatched.attempt,
                 epoch: role.epoch.0,
-                deal: worker.last_dispatch,
+                dispatch: worker.last_dispatch,
                 worker_incarnation: worker.incarnation.0,
                 assignment: worker.assignment,
                 group: role.group,

@@ -160,7 +160,7 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     let options = full.as_ref().map(FullDescription::options).unwrap_or_default();
     let owner = full.as_ref().map_or(OwnerId::NONE, |it| OwnerId::of(&it.description.owner));
     let format = full.as_ref().map_or(0, |it| it.settings.format());
-    if full.as_ref().is_ok_and(|it| matches!(it.description.runtime, Runtime::Mark { .. })) {
+    if full.as_ref().is_ok_and(|it| matches!(it.description.runtime, Runtime::LiveSet { .. })) {
         tasks.walk = Some(item.job_uuid.into());
     }
     let job = full.as_ref().ok().map(|it| &it.description);

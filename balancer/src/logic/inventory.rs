@@ -183,7 +183,7 @@ impl Balancer {
                     .filter(|range| is_busy(range))
                     .fold(0, |sum, range| range.task_count.saturating_add(sum))
             });
-            self.stopping.listed(worker, heartbeat.deal_echo, own, &self.tasks, &self.workers);
+            self.stopping.listed(worker, heartbeat.dispatch_echo, own, &self.tasks, &self.workers);
             let listed;
             (listed, orders) = self.take_inventory(now, worker, own);
             if self.may_dispatch(now) {
@@ -193,7 +193,7 @@ impl Balancer {
             }
             self.tasks.index.changed.insert(worker);
             self.older.listed(now, worker, ranges, &self.tasks);
-            self.miss(worker, heartbeat.deal_echo, &listed);
+            self.miss(worker, heartbeat.dispatch_echo, &listed);
             let is_ours = self.workers.is_ours(worker) && heartbeat.slot_count > 0;
             if is_ours && let Some(role) = self.role.as_mut() {
                 role.listed(now, worker, Epoch(heartbeat.epoch));
@@ -202,7 +202,7 @@ impl Balancer {
         let epoch = self.role.as_ref().filter(|role| knows_group && role.holds_lease(now));
         let reply = WorkerHeartbeatReply {
             epoch: epoch.map_or(0, |role| role.epoch.0),
-            last_deal: self.workers.get(worker).map_or(0, |worker| worker.last_dispatch),
+            last_dispatch: self.workers.get(worker).map_or(0, |worker| worker.last_dispatch),
             assignment: epoch.map_or(0, |_| heartbeat.assignment),
             stretch_ms: self.workers.stretch().to_wire(),
             ..WorkerHeartbeatReply::default()

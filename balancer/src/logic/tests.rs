@@ -622,7 +622,7 @@ fn heartbeats_are_answered_with_the_epoch_and_the_last_dispatch() {
         _ => None,
     });
     let (_, reply) = reply.expect("an answer");
-    assert_eq!(({ reply.epoch }, { reply.last_deal }), (1, dispatch.number));
+    assert_eq!(({ reply.epoch }, { reply.last_dispatch }), (1, dispatch.number));
     assert!(scene.effects.iter().all(|effect| match effect {
         NetworkEffect::Send { record, .. } => scene::read::<TaskRecall>(record).is_none(),
         _ => true,

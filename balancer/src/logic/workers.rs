@@ -124,7 +124,7 @@ impl Worker {
     pub(super) fn notice(&self, epoch: Epoch, orders: &[AttemptRange]) -> NetworkEffect {
         let reply = WorkerHeartbeatReply {
             epoch: epoch.0,
-            last_deal: self.last_dispatch,
+            last_dispatch: self.last_dispatch,
             assignment: self.assignment,
             stretch_ms: self.stretch.to_wire(),
             ..WorkerHeartbeatReply::default()

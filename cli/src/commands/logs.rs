@@ -11,7 +11,7 @@ use std::ops::Range;
 use client::logic::answers::OutcomeRange;
 use client::logic::jobs::JobSelector;
 use client::logic::live::OutputEvent;
-use client::{Attempt, Client, Code, FollowEvent, Interest, Lineage, StoredAttempt, TaskEnded};
+use client::{Attempt, Client, Code, FollowEvent, Interest, StoredAttempt, TaskEnded, WholeJob};
 use proto::ids::{JobId, TaskIndex};
 use proto::segment::TaskOutputs;
 use proto::status::{Cause, JobState, OutputKind, Reason, TaskState};
@@ -89,7 +89,7 @@ fn reason(exit_code: i32, cause: Cause) -> String {
 
 fn follow_task(
     client: &Client,
-    whole: &Lineage,
+    whole: &WholeJob,
     task: TaskIndex,
     printer: &mut Printer<'_>,
 ) -> Result<(), Failure> {
@@ -109,7 +109,7 @@ fn follow_task(
 /// Prints the newest attempt of a task that has no outcome.
 fn show_newest(
     client: &Client,
-    whole: &Lineage,
+    whole: &WholeJob,
     task: TaskIndex,
     printer: &mut Printer<'_>,
 ) -> Result<(), Failure> {
@@ -122,7 +122,7 @@ fn show_newest(
 /// Returns the newest attempt of each of these tasks of a part that has no outcome.
 fn newest_attempts(
     client: &Client,
-    whole: &Lineage,
+    whole: &WholeJob,
     part: usize,
     tasks: Range<u64>,
 ) -> Result<BTreeMap<u64, Attempt>, Failure> {
@@ -142,7 +142,7 @@ fn newest_attempts(
 /// Prints every earlier attempt of a task that left output, then the final or running attempt.
 fn show_attempts(
     client: &Client,
-    whole: &Lineage,
+    whole: &WholeJob,
     task: TaskIndex,
     printer: &mut Printer<'_>,
 ) -> Result<(), Failure> {
@@ -209,7 +209,7 @@ fn end_text(TaskEnded { state, exit_code, cause }: TaskEnded) -> String {
 
 fn show_task(
     client: &Client,
-    whole: &Lineage,
+    whole: &WholeJob,
     task: TaskIndex,
     printer: &mut Printer<'_>,
 ) -> Result<(), Failure> {
@@ -263,7 +263,7 @@ fn is_being_stored(client: &Client, job: JobId, task: TaskIndex) -> Result<bool,
     Ok(explained.told.iter().any(|told| matches!(told.reason, Reason::Reporting | Reason::Storage)))
 }
 
-fn show_job(client: &Client, whole: &Lineage, printer: &mut Printer<'_>) -> Result<(), Failure> {
+fn show_job(client: &Client, whole: &WholeJob, printer: &mut Printer<'_>) -> Result<(), Failure> {
     let job = whole.summary();
     let cancelled = whole.cancelled_count();
     let mut stopped = BTreeMap::new();
@@ -304,7 +304,7 @@ fn show_job(client: &Client, whole: &Lineage, printer: &mut Printer<'_>) -> Resu
 
 fn show_failed(
     client: &Client,
-    whole: &Lineage,
+    whole: &WholeJob,
     only: Option<TaskIndex>,
     printer: &mut Printer<'_>,
 ) -> Result<(), Failure> {
@@ -320,7 +320,7 @@ fn show_failed(
     Ok(())
 }
 
-fn follow_job(client: &Client, whole: &Lineage, printer: &mut Printer<'_>) -> Result<(), Failure> {
+fn follow_job(client: &Client, whole: &WholeJob, printer: &mut Printer<'_>) -> Result<(), Failure> {
     if whole.has_retries() && whole.summary().state.is_final() {
         return show_job(client, whole, printer);
     }
@@ -345,7 +345,7 @@ fn follow_job(client: &Client, whole: &Lineage, printer: &mut Printer<'_>) -> Re
 
 fn follow_part(
     client: &Client,
-    whole: &Lineage,
+    whole: &WholeJob,
     part: usize,
     printer: &mut Printer<'_>,
 ) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use std::sync::mpsc::RecvTimeoutError;
 
 use client::logic::answers::JobSummary;
 use client::logic::jobs::JobSelector;
-use client::{Client, Code, Interest, JobUpdate, Lineage};
+use client::{Client, Code, Interest, JobUpdate, WholeJob};
 use node::clock::Clock;
 use node::stop::Stop;
 use remuda::view::FailureMessage;
@@ -37,7 +37,7 @@ pub(super) fn wait_for_outcome(
     jobs: &[Job],
 ) -> Result<Result<(), Failure>, Failure> {
     let client = cluster.client();
-    let wholes: Vec<Lineage> = jobs.iter().map(Job::whole).collect::<Result<_, _>>()?;
+    let wholes: Vec<WholeJob> = jobs.iter().map(Job::whole).collect::<Result<_, _>>()?;
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     let mut outcome = Ok(());
     for (job, whole) in jobs.iter().zip(wholes) {
@@ -95,7 +95,7 @@ fn examples(job: &Job) -> String {
 fn wait_with_progress(
     cluster: &Cluster,
     handle: &Job,
-    whole: &Lineage,
+    whole: &WholeJob,
     stop: &Stop,
 ) -> Result<remuda::Result<()>, Failure> {
     let job = whole.id();

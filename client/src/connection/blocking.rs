@@ -35,7 +35,7 @@ use crate::logic::registers::{RegisterRequest, TaggedValue};
 use crate::logic::rings::RingAnswer;
 use crate::logic::session::Exchange;
 use crate::logic::transfer::PutTerms;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 
 /// The default timeout after which the masters count as unreachable.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,7 +67,7 @@ pub struct Client {
     /// The permissions of downloads.
     pub(crate) modes: Modes,
     /// The jobs with retries that were read last. The outcomes of their ended parts never change.
-    pub(crate) wholes: Arc<Mutex<Vec<Lineage>>>,
+    pub(crate) wholes: Arc<Mutex<Vec<WholeJob>>>,
     /// Set in a client that only acts as if it stored and submitted.
     pub(crate) rehearsal: Option<Rehearsal>,
     known_files: Option<KnownFiles>,
@@ -385,15 +385,15 @@ impl Client {
         self.segments_of_merge(job, after, 0)
     }
 
-    /// Works like [`Client::segments`]. If `fold` is the number of a merge, lists only the segments
+    /// Works like [`Client::segments`]. If `merge` is the number of a merge, lists only the segments
     /// that the merge replaces.
     pub(crate) fn segments_of_merge(
         &self,
         job: JobId,
         after: u64,
-        fold: u64,
+        merge: u64,
     ) -> Result<Page<SegmentTasks, u64>, ClientError> {
-        match self.request(Request::Segments { job, after, fold })? {
+        match self.request(Request::Segments { job, after, merge })? {
             Answer::Segments { ranges, next } => Ok(Page { items: ranges, next }),
             _ => Err(ClientError::OtherAnswer),
         }

@@ -21,7 +21,7 @@ use crate::files::named_files::program_in_place;
 use crate::files::named_files::{NamedFiles, local_start};
 use crate::logic::answers::OutcomeRange;
 use crate::logic::jobs::Submission;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 
 /// The maximum number of ranges in a retry. At up to ten bytes each, they fit into a description
 /// file.
@@ -128,7 +128,7 @@ impl Client {
     /// if there are no such tasks.
     pub fn draft_retry(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
         is_chosen: &dyn Fn(&OutcomeRange) -> bool,
         job: JobId,
     ) -> Result<Option<RetryDraft>, ClientError> {
@@ -189,7 +189,7 @@ impl Client {
     /// Names the inputs whose jobs have lost their names to newer ones.
     fn moved_inputs(&self, options: &Options) -> Vec<String> {
         let notes = options.results.iter().filter_map(|input| {
-            let read = self.lineage(input.job).ok()?.summary();
+            let read = self.whole_of_original(input.job).ok()?.summary();
             let (now, _) = self.find_job(&read.name).ok().filter(|it| it.1 && it.0 != read.job)?;
             Some(format!(
                 "the input {:?} is still job {}, although {:?} now means job {now}; submit again \
@@ -239,7 +239,7 @@ impl Client {
 
     /// Tells the masters the tasks of the parts whose descriptions they cannot read, so that those
     /// add up for the jobs that wait.
-    pub fn name_stored_tasks(&self, whole: &Lineage) -> Result<(), ClientError> {
+    pub fn name_stored_tasks(&self, whole: &WholeJob) -> Result<(), ClientError> {
         for part in whole.parts().iter().filter(|it| it.entry.lacks_tasks == 1) {
             let tasks = self.retried_tasks(part.id())?.map(|it| it.tasks).unwrap_or_default();
             let request = RetryTasks { job_uuid: part.id().to_wire(), ..RetryTasks::default() };

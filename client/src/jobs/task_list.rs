@@ -11,7 +11,7 @@ use template::PlaceholderValues;
 use super::line_index::LineIndex;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 
 /// Lines as a job stores them. NUL bytes separate the fields of a row.
 #[derive(Clone, Debug)]
@@ -126,7 +126,7 @@ impl Client {
     }
 
     /// Fetches the tasks of a job. Those of a retry are the ones that it repeats.
-    pub fn tasks_of(&self, whole: &Lineage) -> Result<JobTasks, ClientError> {
+    pub fn tasks_of(&self, whole: &WholeJob) -> Result<JobTasks, ClientError> {
         let full = self.describe_fully(whole.id())?.0;
         let columns = full.options().columns;
         let job = self.whole_description(full.description)?;

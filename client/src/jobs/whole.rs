@@ -26,7 +26,7 @@ use crate::connection::reply::unreadable;
 use crate::error::ClientError;
 use crate::logic::answers::{JobSummary, OutcomeRange, read_job};
 use crate::logic::jobs::JobSelector;
-use crate::logic::whole::{Lineage, Part};
+use crate::logic::whole::{Part, WholeJob};
 
 /// The number of jobs or ranges in one request.
 const PAGE: u32 = 1_000;
@@ -63,29 +63,29 @@ impl Client {
     }
 
     /// Returns a first job with its retries, or a retry alone.
-    pub fn whole(&self, job: JobId) -> Result<Lineage, ClientError> {
+    pub fn whole(&self, job: JobId) -> Result<WholeJob, ClientError> {
         match self.parts(&[job])?.remove(&job) {
             Some(parts) => self.join_parts(parts),
             // This request says why the job is not listed, unless it has just been submitted.
-            None => Ok(Lineage::of(vec![plain_part(self.status(JobSelector::Id(job))?)])),
+            None => Ok(WholeJob::of(vec![plain_part(self.status(JobSelector::Id(job))?)])),
         }
     }
 
     /// Finds the original of a job and all retries of that original.
-    pub fn lineage(&self, job: JobId) -> Result<Lineage, ClientError> {
+    pub fn whole_of_original(&self, job: JobId) -> Result<WholeJob, ClientError> {
         let whole = self.whole(job)?;
         whole.parts()[0].summary.retry_of.map_or(Ok(whole), |first| self.whole(first))
     }
 
     /// Works like [`Client::whole`] for the jobs of a list. A job stands alone if it has just been
     /// forgotten, or its retries cannot be read.
-    pub fn wholes(&self, jobs: &[JobSummary]) -> Result<Vec<Lineage>, ClientError> {
+    pub fn wholes(&self, jobs: &[JobSummary]) -> Result<Vec<WholeJob>, ClientError> {
         let mut all = Vec::new();
         for jobs in jobs.chunks(PAGE as usize) {
             let mut parts = self.parts(&Vec::from_iter(jobs.iter().map(|summary| summary.job)))?;
             for job in jobs {
                 let whole = parts.remove(&job.job).and_then(|parts| self.join_parts(parts).ok());
-                all.push(whole.unwrap_or_else(|| Lineage::of(vec![plain_part(job.clone())])));
+                all.push(whole.unwrap_or_else(|| WholeJob::of(vec![plain_part(job.clone())])));
             }
         }
         Ok(all)
@@ -123,8 +123,8 @@ impl Client {
     }
 
     /// Adds the numbers and outcomes of the tasks to parts, as far as they are not remembered.
-    fn join_parts(&self, mut parts: Vec<Part>) -> Result<Lineage, ClientError> {
-        let [first, _, ..] = &parts[..] else { return Ok(Lineage::of(parts)) };
+    fn join_parts(&self, mut parts: Vec<Part>) -> Result<WholeJob, ClientError> {
+        let [first, _, ..] = &parts[..] else { return Ok(WholeJob::of(parts)) };
         let task_count = first.summary.task_count;
         let first = first.id();
         let kept = || self.wholes.lock().unwrap_or_else(PoisonError::into_inner);
@@ -156,7 +156,7 @@ impl Client {
         }
         let whole = match before {
             Some(before) => before.renewed(parts),
-            None => Lineage::of(parts),
+            None => WholeJob::of(parts),
         };
         let mut kept = kept();
         let mut range_count = 0;
@@ -227,7 +227,7 @@ impl Client {
 /// # Changing
 impl Client {
     /// Cancels tasks of a whole job, in each part that may still run them.
-    pub fn cancel_tasks(&self, whole: &Lineage, tasks: &[Range<u64>]) -> Result<(), ClientError> {
+    pub fn cancel_tasks(&self, whole: &WholeJob, tasks: &[Range<u64>]) -> Result<(), ClientError> {
         whole.open_parts().try_for_each(|part| {
             let own =
                 joined(tasks.iter().flat_map(|range| part.numbering.positions(range.clone())));

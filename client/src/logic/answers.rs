@@ -14,7 +14,7 @@ use proto::description::JobDescription;
 use proto::ids::{FileId, Incarnation, JobId, LogIndex, MachineId, NodeId, RingVersion};
 use proto::limits;
 use proto::messages::job::{
-    JobAccepted, JobDescribed, JobStatus, ListEnd, SegmentFolded, SegmentList, SegmentRange,
+    JobAccepted, JobDescribed, JobStatus, ListEnd, SegmentList, SegmentMerged, SegmentRange,
     TaskOutcome, TaskOutcomes,
 };
 use proto::messages::keyspace::{KeyEntry, KeyResult};
@@ -221,7 +221,7 @@ pub enum Answer {
         next: Option<u64>,
     },
     /// The result of a segment merge.
-    Folded {
+    Merged {
         /// True if the new segment has replaced the old ones in the list.
         is_listed: bool,
         /// Log index of the entry.
@@ -300,7 +300,7 @@ enum Expected {
     Jobs,
     Outcomes { job: JobId, first_task: u64 },
     Segments(JobId),
-    Folded,
+    Merged,
     Nodes,
     NodeForgotten,
     Transaction,
@@ -335,7 +335,7 @@ impl AnswerReader {
                 Expected::Outcomes { job: *job, first_task: *first_task }
             }
             Request::Segments { job, .. } => Expected::Segments(*job),
-            Request::Fold { .. } => Expected::Folded,
+            Request::Merge { .. } => Expected::Merged,
             Request::Nodes => Expected::Nodes,
             Request::ForgetNode { .. } => Expected::NodeForgotten,
             Request::Transaction { .. } => Expected::Transaction,
@@ -387,10 +387,10 @@ impl AnswerReader {
             }
             Expected::Outcomes { job, first_task } => read_outcomes(record, job, first_task)?,
             Expected::Segments(job) => read_segments(record, job)?,
-            Expected::Folded => {
-                let folded: SegmentFolded = record.read()?;
-                let index = LogIndex(folded.index);
-                (Answer::Folded { is_listed: folded.is_listed == 1, index }, index)
+            Expected::Merged => {
+                let merged: SegmentMerged = record.read()?;
+                let index = LogIndex(merged.index);
+                (Answer::Merged { is_listed: merged.is_listed == 1, index }, index)
             }
             Expected::NodeForgotten => {
                 let index = LogIndex(record.read::<NodeForgotten>()?.index);

@@ -36,10 +36,10 @@ fn requests() -> Vec<Request> {
         Request::Jobs { before: LogIndex(0), limit: 10 },
         Request::Cancel(JOB),
         Request::Outcomes { job: JOB, first_task: 5, limit: 10 },
-        Request::Segments { job: JOB, after: 0, fold: 0 },
-        Request::Fold {
+        Request::Segments { job: JOB, after: 0, merge: 0 },
+        Request::Merge {
             job: JOB,
-            fold: 3,
+            merge: 3,
             segment: FileId(9),
             segment_count: 2,
             worker: NodeId(8),

@@ -9,7 +9,7 @@ use proto::description::{FullDescription, InputSource, JobDescription, Program, 
 use proto::ids::{FileId, Incarnation, JobId, LogIndex, NodeId, TaskIndex};
 use proto::limits;
 use proto::messages::job::{
-    JobCancel, JobChange, JobDescribe, JobList, JobQuery, JobSubmit, SegmentFold, SegmentQuery,
+    JobCancel, JobChange, JobDescribe, JobList, JobQuery, JobSubmit, SegmentMerge, SegmentQuery,
     TaskQuery,
 };
 use proto::messages::keyspace::{KeyCompare, KeyRange, KeyTransaction, KeyWrite};
@@ -220,14 +220,14 @@ pub enum Request {
         /// The position after which to continue, or 0 to start at the first segment.
         after: u64,
         /// A merge number, to list only the segments that this merge replaces. 0 lists all.
-        fold: u64,
+        merge: u64,
     },
     /// Replace segments with a merged segment that holds their accepted results.
-    Fold {
+    Merge {
         /// The job that owns the segments.
         job: JobId,
         /// The number of the merge.
-        fold: u64,
+        merge: u64,
         /// The new segment, or nil if no result was accepted.
         segment: FileId,
         /// The number of segments that the new one replaces, counted from the first of the merge.
@@ -308,7 +308,7 @@ impl Request {
                 | Request::Cancel(_)
                 | Request::Change { .. }
                 | Request::Transaction { .. }
-                | Request::Fold { .. }
+                | Request::Merge { .. }
                 | Request::Mark { .. }
                 | Request::ForgetNode { .. }
                 | Request::ChangeRing(_)
@@ -375,14 +375,14 @@ impl Request {
                 };
                 Ok(encode(&query, &[]))
             }
-            Request::Segments { job, after, fold } => {
+            Request::Segments { job, after, merge } => {
                 let query = SegmentQuery {
                     job_uuid: job.to_wire(),
                     after: *after,
                     // A worker learns of a merge from a dispatch, not from a log index that it has
                     // seen. A lagging master must not reply that there is nothing to merge.
-                    seen_index: if *fold == 0 { seen.0 } else { 0 },
-                    fold: *fold,
+                    seen_index: if *merge == 0 { seen.0 } else { 0 },
+                    fold: *merge,
                     ..Default::default()
                 };
                 Ok(encode(&query, &[]))
@@ -398,18 +398,18 @@ impl Request {
                 let pages: Vec<WireUuid> = pages.iter().map(|page| page.to_wire()).collect();
                 Ok(encode(&mark, &[bytes_of(&pages)]))
             }
-            Request::Fold {
+            Request::Merge {
                 job,
-                fold,
+                merge,
                 segment,
                 segment_count,
                 worker,
                 incarnation,
                 stored_round,
             } => {
-                let fold = SegmentFold {
+                let request = SegmentMerge {
                     job_uuid: job.to_wire(),
-                    fold: *fold,
+                    merge: *merge,
                     session_index: session.0,
                     segment_uuid: segment.to_wire(),
                     segment_count: *segment_count,
@@ -418,7 +418,7 @@ impl Request {
                     stored_round: *stored_round,
                     ..Default::default()
                 };
-                Ok(encode(&fold, &[]))
+                Ok(encode(&request, &[]))
             }
             Request::ForgetNode { node, incarnation } => {
                 let forget = NodeForget {

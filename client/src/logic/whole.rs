@@ -18,7 +18,7 @@ use super::answers::{JobSummary, OutcomeRange};
 
 /// A whole job at one moment: a first job and its retries, or one retry alone.
 #[derive(Clone, Debug)]
-pub struct Lineage {
+pub struct WholeJob {
     parts: Vec<Part>,
     /// The outcomes that count, in order, each with the place of its part. Empty for a single part,
     /// whose outcomes stay with the masters.
@@ -43,7 +43,7 @@ pub struct Part {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Portion {
-    /// The place of the part in [`Lineage::parts`].
+    /// The place of the part in [`WholeJob::parts`].
     pub part: usize,
     /// The number of the first task in the whole.
     pub first: u64,
@@ -128,12 +128,12 @@ impl Part {
     }
 }
 
-impl Lineage {
+impl WholeJob {
     /// The ranges that select every task.
     pub const ALL: &[Range<u64>] = std::slice::from_ref(&(0..u64::MAX));
 
     /// Joins parts, which are in the order of their submission. There is at least one.
-    pub(crate) fn of(parts: Vec<Part>) -> Lineage {
+    pub(crate) fn of(parts: Vec<Part>) -> WholeJob {
         let mut by_end: Vec<usize> = (0..parts.len()).collect();
         by_end.sort_by_key(|at| parts[*at].summary.finished.map_or(u64::MAX, |time| time.0));
         let newest_first: Vec<usize> = (0..parts.len()).rev().collect();
@@ -161,32 +161,32 @@ impl Lineage {
             }
         }
         ranges.sort_by_key(|(range, _)| range.tasks.start);
-        Lineage { parts, ranges: ranges.into() }
+        WholeJob { parts, ranges: ranges.into() }
     }
 
-    /// Works like [`Lineage::of`], but decides nothing again if the outcomes are those of `self`.
-    pub(crate) fn renewed(&self, parts: Vec<Part>) -> Lineage {
+    /// Works like [`WholeJob::of`], but decides nothing again if the outcomes are those of `self`.
+    pub(crate) fn renewed(&self, parts: Vec<Part>) -> WholeJob {
         let outcomes = |part: &Part| Arc::as_ptr(&part.outcomes).addr();
         match parts.iter().map(outcomes).eq(self.parts.iter().map(outcomes)) {
-            true => Lineage { parts, ranges: Arc::clone(&self.ranges) },
-            false => Lineage::of(parts),
+            true => WholeJob { parts, ranges: Arc::clone(&self.ranges) },
+            false => WholeJob::of(parts),
         }
     }
 
     /// Returns the whole as it would be without the retry `job` and those after it.
     #[must_use]
-    pub fn before(&self, job: JobId) -> Lineage {
+    pub fn before(&self, job: JobId) -> WholeJob {
         match self.position_of(job) {
             None | Some(0) => self.clone(),
             Some(1) => self.first_alone(),
-            Some(end) => Lineage::of(self.parts[..end].to_vec()),
+            Some(end) => WholeJob::of(self.parts[..end].to_vec()),
         }
     }
 
     /// Returns the first job without its retries.
     #[must_use]
-    pub fn first_alone(&self) -> Lineage {
-        Lineage { parts: self.parts[..1].to_vec(), ranges: Arc::default() }
+    pub fn first_alone(&self) -> WholeJob {
+        WholeJob { parts: self.parts[..1].to_vec(), ranges: Arc::default() }
     }
 
     /// Returns the UUID of the whole, which is that of its first job.
@@ -211,7 +211,7 @@ impl Lineage {
         &self.parts[0]
     }
 
-    /// Returns the place of a job in [`Lineage::parts`].
+    /// Returns the place of a job in [`WholeJob::parts`].
     pub fn position_of(&self, job: JobId) -> Option<usize> {
         self.parts.iter().position(|part| part.id() == job)
     }
@@ -234,7 +234,7 @@ impl Lineage {
     }
 
     /// Returns the outcomes that count for these tasks, each with the place of its part. There are
-    /// none unless it [has retries](Lineage::has_retries).
+    /// none unless it [has retries](WholeJob::has_retries).
     pub fn outcomes(&self, tasks: Range<u64>) -> impl Iterator<Item = (OutcomeRange, usize)> {
         let rest = &self.ranges
             [self.ranges.partition_point(|(range, _)| range.tasks.end <= tasks.start)..];
@@ -318,7 +318,7 @@ impl Lineage {
 
     /// Returns the parts that count for any task, with their places.
     pub(crate) fn counted_parts(&self) -> impl Iterator<Item = (usize, &Part)> {
-        let counted = self.counted(Lineage::ALL);
+        let counted = self.counted(WholeJob::ALL);
         self.parts.iter().enumerate().filter(move |(at, _)| !counted[*at].is_empty())
     }
 

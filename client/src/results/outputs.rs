@@ -6,11 +6,11 @@
 mod cut;
 mod get;
 mod left_files;
-mod lineage;
 mod reader;
 mod result_tree;
 mod selection;
 mod tree;
+mod whole;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -28,7 +28,7 @@ use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::files::FilePlanner;
 use crate::logic::jobs::JobSelector;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::results::output_paths::{OutputAt, at};
 use crate::results::sections::Sections;
 
@@ -42,7 +42,7 @@ impl Client {
 
     /// Works like [`Client::outputs`], for ascending ranges of a whole job's tasks.
     #[must_use]
-    pub fn outputs_in(&self, whole: &Lineage, tasks: &[Range<u64>]) -> Outputs<'_> {
+    pub fn outputs_in(&self, whole: &WholeJob, tasks: &[Range<u64>]) -> Outputs<'_> {
         Outputs { client: self, sections: self.sections_in(whole, tasks), ready: VecDeque::new() }
     }
 

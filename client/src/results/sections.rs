@@ -25,7 +25,7 @@ use proto::segment::{
 
 use crate::connection::blocking::{Client, PendingResult};
 use crate::error::ClientError;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::results::output_paths::{accepted, as_written};
 
 /// The number of segments, or sections of a large segment, to prefetch. They take up to 16 MiB.
@@ -71,7 +71,7 @@ impl Client {
 
     /// Works like [`Client::sections_of`] for a whole job, one part after the other.
     #[must_use]
-    pub fn sections_in(&self, whole: &Lineage, tasks: &[Range<u64>]) -> Sections<'_> {
+    pub fn sections_in(&self, whole: &WholeJob, tasks: &[Range<u64>]) -> Sections<'_> {
         let parts = whole.parts().iter().zip(whole.counted(tasks)).filter(|it| !it.1.is_empty());
         let parts = parts.map(|(part, tasks)| (part.id(), tasks, Arc::clone(&part.numbering)));
         Sections { parts: parts.collect(), next_page: None, ..self.sections(whole.id(), 0..0) }
@@ -80,17 +80,17 @@ impl Client {
     /// Returns a reader of the job's sections in the segments of a merge, in the order of the
     /// masters' list. It is empty if the merge is over.
     #[must_use]
-    pub fn fold_sections(&self, job: JobId, fold: u64) -> Sections<'_> {
-        self.listed_sections(job, std::iter::once(0..u64::MAX).collect(), fold)
+    pub fn merge_sections(&self, job: JobId, merge: u64) -> Sections<'_> {
+        self.listed_sections(job, std::iter::once(0..u64::MAX).collect(), merge)
     }
 
-    fn listed_sections(&self, job: JobId, mut tasks: Vec<Range<u64>>, fold: u64) -> Sections<'_> {
+    fn listed_sections(&self, job: JobId, mut tasks: Vec<Range<u64>>, merge: u64) -> Sections<'_> {
         tasks.retain(|it| !it.is_empty());
         Sections {
             client: self,
             job,
             tasks,
-            fold,
+            merge,
             next_page: Some(0),
             seen: RangeSet::default(),
             returned: RangeSet::default(),
@@ -200,7 +200,7 @@ pub struct Sections<'a> {
     job: JobId,
     tasks: Vec<Range<u64>>,
     /// The merge whose segments are read, or 0 for all segments.
-    fold: u64,
+    merge: u64,
     ahead: Ahead,
     /// The position of the next page of the list.
     next_page: Option<u64>,
@@ -259,7 +259,7 @@ impl Sections<'_> {
 
     fn next_of_part(&mut self) -> Result<Option<JobSection>, ClientError> {
         let next = match self.next_listed() {
-            Err(error) if error.missing_block().is_some() && self.fold == 0 => {
+            Err(error) if error.missing_block().is_some() && self.merge == 0 => {
                 let returned = std::mem::take(&mut self.returned);
                 self.begin_again(self.job, self.tasks.clone());
                 (self.seen, self.returned) = (returned.clone(), returned);
@@ -352,13 +352,13 @@ impl Sections<'_> {
         let Some(after) = self.next_page else {
             return Ok(false);
         };
-        let page = self.client.segments_of_merge(self.job, after, self.fold)?;
+        let page = self.client.segments_of_merge(self.job, after, self.merge)?;
         self.next_page = page.next;
         for item in page.items {
             let wanted = within(&self.tasks, item.tasks);
             let mut new: Vec<Range<u64>> = wanted.flat_map(|it| self.seen.insert_new(it)).collect();
             // A merge counts every segment that it reads, even one without new tasks.
-            if new.is_empty() && self.fold == 0 {
+            if new.is_empty() && self.merge == 0 {
                 continue;
             }
             match self.listed.back_mut() {

@@ -11,7 +11,7 @@ use super::fingerprint::{Fingerprint, fingerprint_of};
 use super::plan::{Decision, ReuseBy};
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::notes::RunReason;
 
 /// A job of calls, with the files that it has stored for later jobs.
@@ -59,7 +59,7 @@ struct Tokens {
 impl Tokens {
     fn of(
         client: &Client,
-        whole: &Lineage,
+        whole: &WholeJob,
         inherited: Option<FileId>,
     ) -> Result<Tokens, ClientError> {
         // The UUID of a forgotten job may come back, and the tasks of a forgotten retry may run again.
@@ -86,7 +86,7 @@ impl Tokens {
 
 /// An earlier job that has some calls of the new one.
 struct Candidate {
-    job: Lineage,
+    job: WholeJob,
     tokens: Tokens,
     pairs: Vec<Pair>,
 }

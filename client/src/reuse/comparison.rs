@@ -9,7 +9,7 @@ use proto::messages::part::ReusedRange;
 
 use super::fingerprint::Fingerprint;
 use super::plan::{Decision, TaskPlan};
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::notes::RunReason;
 
 /// The fingerprint of each task's row or call, with the task, in the order of the fingerprints.
@@ -125,7 +125,7 @@ impl Comparison {
         self.reused_count += pairs.len();
     }
 
-    pub(super) fn finish(self, sources: Vec<Lineage>) -> TaskPlan {
+    pub(super) fn finish(self, sources: Vec<WholeJob>) -> TaskPlan {
         let mut plan = TaskPlan { sources, ..self.plan };
         let mut ranges = Vec::new();
         plan.reused().map(u64::from).for_each(|task| push(&mut ranges, task..task + 1));

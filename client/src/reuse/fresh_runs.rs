@@ -11,7 +11,7 @@ use super::identity::remove_single_thread;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::JobSummary;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 
 /// The number of jobs that a search by name looks at.
 pub(super) const SEARCHED_JOBS: u32 = 1_000;
@@ -32,7 +32,7 @@ pub fn is_fresh_run(job: JobId) -> bool {
 impl Client {
     /// Returns false for a fresh run that was cancelled before any task had ended, or that waits for a
     /// cancelled job. After a failure, the user still wants new results.
-    pub(super) fn replaces_results(&self, run: &Lineage) -> Result<bool, ClientError> {
+    pub(super) fn replaces_results(&self, run: &WholeJob) -> Result<bool, ClientError> {
         let summary = run.summary();
         if summary.done_count + summary.failed_count > 0 {
             return Ok(true);
@@ -50,9 +50,9 @@ impl Client {
     /// without a name, and those with the name of `equal`, count only if they are equal.
     pub(super) fn fresh_run_after(
         &self,
-        equal: &Lineage,
+        equal: &WholeJob,
         new: &FullDescription,
-    ) -> Result<Option<Lineage>, ClientError> {
+    ) -> Result<Option<WholeJob>, ClientError> {
         let name = &new.description.name;
         let own_name = &equal.first().summary.name;
         match self.fresh_run_named(name, equal, new)? {
@@ -64,9 +64,9 @@ impl Client {
     fn fresh_run_named(
         &self,
         name: &str,
-        equal: &Lineage,
+        equal: &WholeJob,
         new: &FullDescription,
-    ) -> Result<Option<Lineage>, ClientError> {
+    ) -> Result<Option<WholeJob>, ClientError> {
         let must_be_equal = name.is_empty() || name != new.description.name;
         let submitted = equal.first().summary.submitted;
         let namesakes = self.jobs_named(name, "", SEARCHED_JOBS)?;
@@ -90,7 +90,7 @@ impl Client {
     pub(super) fn fresh_run_of_step(
         &self,
         new: &FullDescription,
-    ) -> Result<Option<Lineage>, ClientError> {
+    ) -> Result<Option<WholeJob>, ClientError> {
         let name = &new.description.name;
         if name.is_empty() || !new.options().needed_jobs().any(is_fresh_run) {
             return Ok(None);
@@ -123,7 +123,7 @@ impl Client {
 
     /// Returns a job's content without the variables that only reuse and `--cpus 1` add, or `None` if the job has
     /// just been forgotten.
-    fn plain_content(&self, job: &Lineage) -> Result<Option<Vec<u8>>, ClientError> {
+    fn plain_content(&self, job: &WholeJob) -> Result<Option<Vec<u8>>, ClientError> {
         let (mut full, script) = match self.describe_fully(job.id()) {
             Err(error) if error.is_of_missing_job() => return Ok(None),
             found => found?,

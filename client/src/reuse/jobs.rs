@@ -9,7 +9,7 @@ use super::usable::Defect;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::jobs::Submission;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::notes::Code;
 
 /// A job for which a plan is made.
@@ -30,7 +30,7 @@ struct Walk {
     /// True if no job has ever been in the series.
     is_empty: bool,
     /// The run without reuse that has ended the results of its last job.
-    fresh_run: Option<Lineage>,
+    fresh_run: Option<WholeJob>,
 }
 
 impl<'a> NewJob<'a> {
@@ -87,7 +87,7 @@ impl<'a> NewJob<'a> {
         Ok(Walk { plan, is_empty: entry.number == 0, fresh_run })
     }
 
-    fn defect_of(&self, equal: &Lineage) -> Result<Option<Defect>, ClientError> {
+    fn defect_of(&self, equal: &WholeJob) -> Result<Option<Defect>, ClientError> {
         if self.refused.contains(&equal.id()) {
             return Ok(Some(Defect::NameRefused));
         }
@@ -95,7 +95,7 @@ impl<'a> NewJob<'a> {
     }
 
     /// Returns true if a job of any UUID is equal and usable.
-    pub(super) fn is_replaced_by(&self, earlier: &Lineage) -> Result<bool, ClientError> {
+    pub(super) fn is_replaced_by(&self, earlier: &WholeJob) -> Result<bool, ClientError> {
         // Both contents would have the program in the folder as it is now.
         if matches!(self.full.options().start, Start::InPlace(_)) {
             return Ok(false);

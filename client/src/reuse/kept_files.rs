@@ -8,13 +8,13 @@ use template::pattern::Pattern;
 
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 
 impl Client {
     /// Returns the tasks of an earlier job that have not kept what the `--get` of a new one asks for.
     pub(super) fn tasks_without_wanted_files(
         &self,
-        earlier: &Lineage,
+        earlier: &WholeJob,
         new: &FullDescription,
     ) -> Result<RangeSet, ClientError> {
         let mut wanted = patterns_for_get(&new.description);

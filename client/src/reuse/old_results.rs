@@ -11,7 +11,7 @@ use super::plan::{Decision, ReuseBy, TaskPlan};
 use super::usable::Defect;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::notes::RunReason;
 
 /// An old result, with the task of the new job that takes it.
@@ -26,7 +26,7 @@ impl Client {
     /// Returns for each part of an old job the pairs for which it has a usable result.
     pub(super) fn usable_pairs(
         &self,
-        old: &Lineage,
+        old: &WholeJob,
         mut pairs: Vec<Pair>,
         comparison: &mut Comparison,
     ) -> Result<Vec<Vec<Pair>>, ClientError> {
@@ -54,7 +54,7 @@ impl Client {
     }
 
     /// Returns the plan in which each done task of a job has its own result.
-    pub(super) fn own_results(&self, job: Lineage) -> Result<TaskPlan, ClientError> {
+    pub(super) fn own_results(&self, job: WholeJob) -> Result<TaskPlan, ClientError> {
         if job.task_count() > ReuseBy::TASKS {
             return Ok(TaskPlan::default());
         }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use proto::ids::JobId;
 
 use crate::logic::answers::JobSummary;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::notes::{Code, Notes, RunReason};
 
 /// What makes a task the same as one of an earlier job, besides all that it runs and reads.
@@ -40,7 +40,7 @@ pub(super) enum Decision {
 pub(super) struct TaskPlan {
     pub(super) decisions: Vec<Decision>,
     /// The earlier jobs, each with its retries.
-    pub(super) sources: Vec<Lineage>,
+    pub(super) sources: Vec<WholeJob>,
     /// The first example of each reason.
     pub(super) examples: BTreeMap<RunReason, String>,
     /// True if a row may take the result of one with another number.
@@ -76,7 +76,7 @@ impl TaskPlan {
             .count()
     }
 
-    fn oldest_source(&self) -> Option<&Lineage> {
+    fn oldest_source(&self) -> Option<&WholeJob> {
         let used = self.decisions.iter().filter_map(|decision| match decision {
             Decision::Reused { source, .. } => Some(&self.sources[usize::from(*source)]),
             Decision::Run(_) => None,
@@ -86,7 +86,7 @@ impl TaskPlan {
 
     /// Returns the time on the masters' clock after which all reused results were computed, or 0 if there are none.
     pub(super) fn oldest_us(&self) -> u64 {
-        self.oldest_source().map_or(0, Lineage::oldest_result_us)
+        self.oldest_source().map_or(0, WholeJob::oldest_result_us)
     }
 
     /// Keeps the `most` longest ranges of reused tasks, because the masters hold each in memory. The tasks of
@@ -138,7 +138,7 @@ impl ReusePlan {
         ReusePlan { job, action: Action::RunAll, heading: None, remarks: Notes::default() }
     }
 
-    pub(super) fn take(equal: &Lineage) -> ReusePlan {
+    pub(super) fn take(equal: &WholeJob) -> ReusePlan {
         ReusePlan {
             action: Action::TakeJob(equal.summary().into()),
             ..ReusePlan::run_all(equal.id())
@@ -157,7 +157,7 @@ impl ReusePlan {
         match &self.action {
             Action::TakeJob(equal) => Some(equal.job),
             Action::RunAll => None,
-            Action::RunRest(tasks) => tasks.oldest_source().map(Lineage::id),
+            Action::RunRest(tasks) => tasks.oldest_source().map(WholeJob::id),
         }
     }
 
@@ -230,7 +230,7 @@ impl EarlierJobs {
     /// Returns the job with the oldest results, among those from which `job` has taken any.
     #[must_use]
     pub fn oldest_source(&self, job: JobId) -> Option<JobId> {
-        self.0.get(&job)?.oldest_source().map(Lineage::id)
+        self.0.get(&job)?.oldest_source().map(WholeJob::id)
     }
 
     pub fn add_planned(&mut self, plan: ReusePlan) {

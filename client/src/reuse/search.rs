@@ -7,7 +7,7 @@ use super::fresh_runs::SEARCHED_JOBS;
 use super::identity::Series;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 
 /// This many earlier jobs of a name are always compared.
 const ALWAYS_COMPARED_JOBS: usize = 8;
@@ -23,14 +23,14 @@ const PAGE_JOBS: usize = 32;
 pub struct SeriesEntry {
     pub number: u64,
     /// `None` at the end of the series, where a new job belongs.
-    pub job: Option<Lineage>,
+    pub job: Option<WholeJob>,
 }
 
 /// A user's earlier jobs of one name.
 #[derive(Default)]
 pub(super) struct Namesakes {
     /// Those whose tasks are compared, the newest first.
-    pub(super) compared: Vec<Lineage>,
+    pub(super) compared: Vec<WholeJob>,
     pub(super) left_out_count: usize,
     /// The last run without reuse. The results before it do not count.
     pub(super) fresh_run: Option<JobId>,
@@ -62,7 +62,7 @@ impl Client {
 
     /// Returns the jobs whose calls a new one with this name may reuse, the newest first.
     pub fn earlier_namesakes(&self, name: &str, owner: &str) -> Result<Vec<JobId>, ClientError> {
-        Ok(self.namesakes(name, self.user_of(owner))?.compared.iter().map(Lineage::id).collect())
+        Ok(self.namesakes(name, self.user_of(owner))?.compared.iter().map(WholeJob::id).collect())
     }
 
     pub(super) fn namesakes(&self, name: &str, user: &str) -> Result<Namesakes, ClientError> {

@@ -18,7 +18,7 @@ use crate::error::ClientError;
 use crate::jobs::submission::{TOO_LONG, of_pointer};
 use crate::jobs::task_list::TaskList;
 use crate::logic::jobs::Submission;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::notes::RunReason;
 
 /// What a step's job has beyond its template.
@@ -63,7 +63,7 @@ impl Client {
     }
 
     /// Returns the done tasks whose results are whole, and come from the job's own command.
-    pub fn usable_tasks(&self, job: &Lineage) -> Result<RangeSet, ClientError> {
+    pub fn usable_tasks(&self, job: &WholeJob) -> Result<RangeSet, ClientError> {
         let mut usable =
             RangeSet::from_iter(self.tasks_in(job, &|range| range.state == TaskState::Done)?);
         let check = self.check_results(job)?;

@@ -21,7 +21,7 @@ use super::usable::{Defect, has_missed_results, has_shrunk_since};
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::jobs::task_list::JobTasks;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::notes::{Code, Notes, RunReason};
 
 const NUMBER_USED: &str =
@@ -115,7 +115,7 @@ impl NewJob<'_> {
         Ok(plan)
     }
 
-    fn comparable_tasks(&self, old: &Lineage) -> Result<Option<JobTasks>, ClientError> {
+    fn comparable_tasks(&self, old: &WholeJob) -> Result<Option<JobTasks>, ClientError> {
         if old.task_count() > ReuseBy::TASKS {
             return Ok(None);
         }
@@ -125,7 +125,7 @@ impl NewJob<'_> {
         }
     }
 
-    fn remark_on_newest(&self, newest: &Lineage, remarks: &mut Notes) -> Result<(), ClientError> {
+    fn remark_on_newest(&self, newest: &WholeJob, remarks: &mut Notes) -> Result<(), ClientError> {
         let job = newest.id();
         if !newest.summary().state.is_final() {
             let text = format!("the earlier job {job} goes on; to end it: remuda cancel {job}");
@@ -156,7 +156,7 @@ impl Planner<'_> {
     /// Returns the pairs whose tasks run and read the same.
     fn equal_pairs(
         &mut self,
-        job: &Lineage,
+        job: &WholeJob,
         tasks: &JobTasks,
         pairs: Vec<Pair>,
     ) -> Result<Vec<Pair>, ClientError> {
@@ -196,7 +196,7 @@ impl Planner<'_> {
 
     fn keep_with_wanted_files(
         &mut self,
-        job: &Lineage,
+        job: &WholeJob,
         pairs: &mut Vec<Pair>,
     ) -> Result<(), ClientError> {
         let lacking = self.client.tasks_without_wanted_files(job, self.full)?;
@@ -207,7 +207,7 @@ impl Planner<'_> {
 
     fn started_before_dependency(
         &self,
-        job: &Lineage,
+        job: &WholeJob,
         old: &Version<'_>,
     ) -> Result<bool, ClientError> {
         for awaited in &old.unread {
@@ -246,7 +246,7 @@ impl Planner<'_> {
     /// Compares the inputs that are results of other jobs.
     fn keep_equal_results(
         &mut self,
-        job: &Lineage,
+        job: &WholeJob,
         old: &Version<'_>,
         pairs: &mut Vec<Pair>,
     ) -> Result<(), ClientError> {
@@ -259,7 +259,7 @@ impl Planner<'_> {
                 None => self.new.results(
                     client,
                     input,
-                    &client.own_results(client.lineage(input.job)?)?,
+                    &client.own_results(client.whole_of_original(input.job)?)?,
                     &new_tasks,
                 )?,
             };
@@ -284,11 +284,11 @@ impl Planner<'_> {
 /// Returns the results of another job as an old job has read them. It has none in doubt.
 fn as_read(
     client: &Client,
-    reader: &Lineage,
+    reader: &WholeJob,
     version: &Version<'_>,
     input: &ResultsInput,
 ) -> Result<TaskPlan, ClientError> {
-    let read = match client.lineage(input.job) {
+    let read = match client.whole_of_original(input.job) {
         Err(error) if error.is_of_missing_job() => return Ok(TaskPlan::default()),
         read => read?,
     };

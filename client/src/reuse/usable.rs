@@ -8,7 +8,7 @@ use proto::status::JobState;
 
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::whole::{Lineage, Part, end_or_now};
+use crate::logic::whole::{Part, WholeJob, end_or_now};
 use crate::notes::Code;
 
 /// Why the results of an equal job are not taken.
@@ -83,7 +83,7 @@ impl ResultCheck {
 
 impl Client {
     /// Commands, calls and imports all ask this before they take a result of a job.
-    pub fn check_results(&self, job: &Lineage) -> Result<ResultCheck, ClientError> {
+    pub fn check_results(&self, job: &WholeJob) -> Result<ResultCheck, ClientError> {
         let mut lost_parts = Vec::new();
         for (_, part) in job.counted_parts() {
             if self.has_lost_results(part.id())? {
@@ -97,7 +97,7 @@ impl Client {
     /// Says why an equal job cannot take the place of a new one as a whole. `new` has its stored part too.
     pub(super) fn defect_as_whole(
         &self,
-        equal: &Lineage,
+        equal: &WholeJob,
         new: &FullDescription,
     ) -> Result<Option<Defect>, ClientError> {
         let options = new.options();
@@ -125,7 +125,7 @@ impl Client {
         for needed in BTreeSet::from_iter(options.needed_jobs()) {
             let is_read = options.results.iter().any(|input| input.job == needed);
             // An input shows the first job with all retries, also if it names one of these.
-            let input = if is_read { self.lineage(needed)? } else { self.whole(needed)? };
+            let input = if is_read { self.whole_of_original(needed)? } else { self.whole(needed)? };
             if has_shrunk_since(&input, equal) {
                 return Ok(Some(Defect::InputForgotten));
             }
@@ -138,7 +138,7 @@ impl Client {
                 }));
             }
         }
-        if self.has_cut_stdout(equal, Lineage::ALL)? {
+        if self.has_cut_stdout(equal, WholeJob::ALL)? {
             return Ok(Some(Defect::CutOutput));
         }
         if notices.contains(&Code::FullDisk) {
@@ -149,15 +149,15 @@ impl Client {
 }
 
 /// Returns true if a retry of `input` was forgotten after the submission of `reader`, with its results.
-pub(super) fn has_shrunk_since(input: &Lineage, reader: &Lineage) -> bool {
+pub(super) fn has_shrunk_since(input: &WholeJob, reader: &WholeJob) -> bool {
     // Masters before 0.4.0 give 0 for both.
     input.first().entry.shrunk_index >= reader.log_index().max(1)
 }
 
 /// Returns true if `reader` has seen less of `input` than a new job would. Its `options` name that as `job`.
 pub(super) fn has_missed_results(
-    reader: &Lineage,
-    input: &Lineage,
+    reader: &WholeJob,
+    input: &WholeJob,
     job: JobId,
     options: &Options,
 ) -> bool {

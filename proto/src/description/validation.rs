@@ -338,7 +338,7 @@ impl JobDescription {
                 );
                 return Ok(());
             }
-            Runtime::Fold { .. } | Runtime::Mark { .. } => return Ok(()),
+            Runtime::Merge { .. } | Runtime::LiveSet { .. } => return Ok(()),
             Runtime::Calls(calls) => return self.validate_calls(calls),
         };
         match program {

@@ -333,12 +333,12 @@ message! {
 
 message! {
     /// Replaces the segments of a merge with one durable segment that holds their accepted results.
-    /// Answered by `segment_folded`. Repeating the request is harmless.
-    SegmentFold {
+    /// Answered by `segment_merged`. Repeating the request is harmless.
+    SegmentMerge {
         /// The job whose segments are merged.
         job_uuid: WireUuid,
         /// Number of the merge.
-        fold: u64,
+        merge: u64,
         /// `applied_index` of the session's `hello_reply`.
         session_index: u64,
         /// The new segment, a file in storage; zero if the old segments hold no accepted results.
@@ -359,8 +359,8 @@ message! {
 }
 
 message! {
-    /// Answers `segment_fold`.
-    SegmentFolded {
+    /// Answers `segment_merge`.
+    SegmentMerged {
         /// Log index of the entry.
         index: u64,
         /// 1 if the new segment replaced the old ones. 0 if the old segments were no longer listed

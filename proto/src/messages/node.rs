@@ -111,7 +111,7 @@ message! {
         /// Slots of the reachable workers.
         slot_count: u32,
         /// Tasks of all jobs that are dispatched and not settled.
-        dealt_count: u64,
+        dispatched_count: u64,
         /// Number of `running`.
         running_count: u64,
         /// Reserved; 0.

@@ -45,7 +45,7 @@ message! {
         /// the worker knows a higher epoch.
         epoch: u64,
         /// Number of this dispatch within the connection, from 1.
-        deal: u64,
+        dispatch: u64,
         /// The incarnation of the worker to which the dispatch is addressed.
         worker_incarnation: u64,
         /// Index of the log entry that assigned the worker to the group.
@@ -207,9 +207,9 @@ message! {
         assignment: u64,
         /// Highest epoch that the worker has seen under this assignment.
         epoch: u64,
-        /// `last_deal` of the newest heartbeat reply. Every dispatch up to this number is listed or
+        /// `last_dispatch` of the newest heartbeat reply. Every dispatch up to this number is listed or
         /// was lost.
-        deal_echo: u64,
+        dispatch_echo: u64,
         /// Total number of slots.
         slot_count: u32,
         /// Slots without a task.
@@ -294,7 +294,7 @@ message! {
         /// Epoch of the answering balancer's lease; 0 from an auxiliary.
         epoch: u64,
         /// Number of the last dispatch sent on this connection.
-        last_deal: u64,
+        last_dispatch: u64,
         /// Number of `ranges`.
         range_count: u64,
         /// The assignment to which this reply refers. Its epoch and orders have no meaning under

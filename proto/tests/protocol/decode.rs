@@ -222,11 +222,11 @@ fn appended_fields_and_parts_are_skipped() {
 fn given_lengths_are_accepted_with_defaults() {
     let request = WorkerRequest { job_uuid: JobId(5).to_wire(), ..WorkerRequest::defaults() };
     let files = [1u8; 32];
-    let deal = encode_given(&request, &[b"#!/bin/sh", &files, &[]]);
+    let dispatch = encode_given(&request, &[b"#!/bin/sh", &files, &[]]);
     let status = encode_given(&WorkerStatus { state: 2, ..Default::default() }, &[]);
     let asked = encode_given(&FileRequest::default(), &[]);
-    assert_eq!([deal.len(), status.len(), asked.len()], [57 + 9 + 32, 42, 41]);
-    let frame = [deal, status, asked].concat();
+    assert_eq!([dispatch.len(), status.len(), asked.len()], [57 + 9 + 32, 42, 41]);
+    let frame = [dispatch, status, asked].concat();
     let records: Vec<_> = Records::of(&frame).collect::<Result<_, _>>().unwrap();
     let (read, [program, inputs, description]) = records[0].open::<WorkerRequest, 3>().unwrap();
     let (first_task, task_count, job_task_count, epoch, program_kind) =

@@ -35,13 +35,13 @@ pub(super) struct BlockRepairs {
     /// The number of blocks found damaged since startup.
     pub(super) found_count: u64,
     /// The number of blocks repaired since startup.
-    pub(super) mended_count: u64,
+    pub(super) repaired_count: u64,
 }
 
 impl BlockRepairs {
     /// Ends the repair of a block that is stored again.
     pub(super) fn restored(&mut self, block: BlockId) {
-        self.mended_count += u64::from(self.damaged.remove(&block).is_some());
+        self.repaired_count += u64::from(self.damaged.remove(&block).is_some());
     }
 
     /// Returns true until each repair has succeeded, or failed three times. One failure says little:

@@ -271,7 +271,7 @@ impl Storage {
             scrub_total: scrub.total,
             // The measurement is up to a second old.
             damaged_count: self.repairs.found_count.max(space.counters.damaged_count),
-            mended_count: self.repairs.mended_count,
+            mended_count: self.repairs.repaired_count,
             total_bytes: space.total_bytes,
             free_bytes: space.free_bytes,
             swept_round: collected_round,

@@ -244,7 +244,7 @@ impl JobClient {
                 Stage::Final => {
                     let after = self.gathers.get(&index).and_then(Gather::next_page);
                     let job = plan.job;
-                    let list = |after| (Purpose::List, Question::Segments { job, after, fold: 0 });
+                    let list = |after| (Purpose::List, Question::Segments { job, after, merge: 0 });
                     wanted.extend(after.map(list));
                 }
                 // Check that a cancelled job's status does not change.

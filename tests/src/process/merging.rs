@@ -189,7 +189,7 @@ impl SimulatedMerger {
                 Done::Transfer(output) => {
                     merge.transferred(now, &output, &mut self.logic, &mut effects);
                 }
-                Done::Register(_) => unreachable!("nothing of a fold is in a register"),
+                Done::Register(_) => unreachable!("nothing of a merge is in a register"),
             }
         }
         if self.logic.wants_new_node() {
@@ -291,7 +291,7 @@ impl Merge {
                     None => Step::Read(None, Vec::new()),
                 };
             }
-            (Ok(Answer::Folded { is_listed, .. }), &Step::Tell(.., exit_code)) => {
+            (Ok(Answer::Merged { is_listed, .. }), &Step::Tell(.., exit_code)) => {
                 self.is_listed = is_listed;
                 self.step = Step::Ended(exit_code);
             }
@@ -402,7 +402,7 @@ impl Merge {
         let merge = self.number;
         let is_asked = match &mut self.step {
             Step::List(asked) => {
-                let question = Question::Segments { job, after: self.after, fold: merge };
+                let question = Question::Segments { job, after: self.after, merge };
                 *asked = logic.call(now, question, TIMEOUT, effects).ok();
                 asked.is_some()
             }
@@ -410,9 +410,9 @@ impl Merge {
                 let segment = *segment;
                 let segment_count = *segment_count;
                 let (worker, incarnation) = self.worker;
-                let question = Question::Fold {
+                let question = Question::Merge {
                     job,
-                    fold: merge,
+                    merge,
                     segment,
                     segment_count,
                     worker,

@@ -300,10 +300,10 @@ impl WorkerProcess {
                         Observation::Begins { job: spec.job, tasks: tasks.clone(), attempt };
                     requests.push(Request::Note(begins));
                     let task = AttemptId { job: spec.job, task: TaskIndex(0), attempt };
-                    if let Runtime::Fold { job, fold: merge } = spec.description.runtime {
+                    if let Runtime::Merge { job, merge } = spec.description.runtime {
                         self.folder.begin(slot, task, (job, merge));
                         continue;
-                    } else if let Runtime::Mark { .. } = spec.description.runtime {
+                    } else if let Runtime::LiveSet { .. } = spec.description.runtime {
                         self.folder.begin_walk(slot, task);
                         continue;
                     }

@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
 
-use client::{Client, Lineage};
+use client::{Client, WholeJob};
 use node::clock::time_of_day;
 use proto::time::Duration;
 use proto::tree::ModificationTime;
@@ -37,7 +37,7 @@ impl Dates {
     }
 
     /// Moves the time to the end of a job that all tasks read: a retry may read more than the first part.
-    pub(super) fn move_after(&mut self, source: &Lineage) {
+    pub(super) fn move_after(&mut self, source: &WholeJob) {
         let source = source.summary();
         let age = source.finished.map_or(Duration::ZERO, |it| source.time_since(it));
         self.latest = self.latest.map(|it| it.max(time_ago(age)));

@@ -70,8 +70,8 @@ impl Fetch<'_> {
             Runtime::Command { .. }
             | Runtime::Calls(_)
             | Runtime::Noop(_)
-            | Runtime::Fold { .. }
-            | Runtime::Mark { .. } => spec.clone(),
+            | Runtime::Merge { .. }
+            | Runtime::LiveSet { .. } => spec.clone(),
         };
         fs::create_dir_all(&self.folder)
             .and_then(|()| set_mode(&self.folder, PASSABLE))

@@ -10,7 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use client::{ClientError, CutStreams, Lineage, ResultReader, ResultTree, Selection};
+use client::{ClientError, CutStreams, ResultReader, ResultTree, Selection, WholeJob};
 use mount::ResolvedInput;
 use proto::description::PATH_BYTES;
 use proto::ids::TaskIndex;
@@ -55,7 +55,7 @@ impl JobOutputsInput {
                 }
                 retry => retry.clone().filter(|it| it.job.is_nil()),
             };
-            let whole = client.lineage(input.job).map_err(failed)?;
+            let whole = client.whole_of_original(input.job).map_err(failed)?;
             let done = whole.summary().done_count;
             let count = whole.task_count();
             let gap = (input.path.is_empty() && done < count).then(|| {
@@ -125,7 +125,7 @@ impl JobOutputsInput {
     /// Works like [`JobOutputsInput::list`], but fetches everything into the new folder `to`.
     fn copy(
         &mut self,
-        whole: &Lineage,
+        whole: &WholeJob,
         to: &Path,
         fetch: &Fetch<'_>,
     ) -> Result<Vec<u64>, InputError> {

@@ -247,7 +247,7 @@ impl Balancers {
         if let Some(balancer) = self.of(link) {
             balancer.stretch = Stretch::from_wire(reply.stretch_ms);
             balancer.expect_reply(now, expected);
-            balancer.last_dispatch = reply.last_deal;
+            balancer.last_dispatch = reply.last_dispatch;
             balancer.round_trip.answered(now);
         }
     }
@@ -384,7 +384,7 @@ impl Heartbeat {
             worker_incarnation: self.incarnation.0,
             assignment: membership.assignment,
             epoch: membership.epoch.0,
-            deal_echo: balancer.last_dispatch,
+            dispatch_echo: balancer.last_dispatch,
             slot_count: self.slot_count,
             free_slot_count: self.free_slot_count,
             cpu_milli: self.cpu_milli,

@@ -69,7 +69,7 @@ impl Worker {
         self.membership.epoch = Epoch(request.epoch);
         let spec = JobSpec::of(&request, parts);
         let is_walk =
-            spec.as_ref().is_ok_and(|it| matches!(it.description.runtime, Runtime::Mark { .. }));
+            spec.as_ref().is_ok_and(|it| matches!(it.description.runtime, Runtime::LiveSet { .. }));
         let is_refusing = if is_walk { self.is_leaving() } else { self.is_refusing() };
         if is_refusing || self.held.holds(job, &tasks, request.attempt) {
             self.send_returned(link, &[range], network);

@@ -80,7 +80,7 @@ impl Worker {
         debug_assert_eq!(task, end.task.0, "a slot's tasks end in order");
         // The masters' internal jobs have no accounting.
         let is_internal =
-            matches!(description.runtime, Runtime::Fold { .. } | Runtime::Mark { .. });
+            matches!(description.runtime, Runtime::Merge { .. } | Runtime::LiveSet { .. });
         let is_call = matches!(description.runtime, Runtime::Calls(_));
         // A noop task has no process. In an allocation it acts as one, for the simulator's sake.
         let is_noop = matches!(description.runtime, Runtime::Noop(_));

@@ -57,7 +57,7 @@ fn a_worker_registers_joins_and_sends_both_balancers_its_inventory() {
     fixture.pass(Duration::from_millis(500));
     let records = fixture.sent::<WorkerHeartbeat>(PRIMARY);
     let beat = heartbeats(&records)[0];
-    assert_eq!(({ beat.deal_echo }, { beat.free_slot_count }), (1, 0));
+    assert_eq!(({ beat.dispatch_echo }, { beat.free_slot_count }), (1, 0));
     let record = Records::of(&records[0]).next().unwrap().unwrap();
     let [ranges] = record.parts::<1>().unwrap();
     let held: u64 =

@@ -57,20 +57,12 @@ impl MergeRuntime {
         stored_round: u64,
     ) -> Request {
         let (worker, incarnation) = self.worker;
-        Request::Fold {
-            job,
-            fold: merge,
-            segment,
-            segment_count,
-            worker,
-            incarnation,
-            stored_round,
-        }
+        Request::Merge { job, merge, segment, segment_count, worker, incarnation, stored_round }
     }
 
     fn merge(&self, job: JobId, merge: u64, cancel: &Cancel) -> Result<(), MergeError> {
         tracing::info!(%job, merge, "merging segments");
-        let mut sections = self.client.fold_sections(job, merge);
+        let mut sections = self.client.merge_sections(job, merge);
         let mut gathered = SegmentMerger::new(unnamed_file(&self.place)?, job)?;
         let segment_count = loop {
             let Some(section) = sections.next_section()? else { break sections.listed_count() };
@@ -98,7 +90,7 @@ impl MergeRuntime {
         };
         let request = self.request(job, merge, segment, segment_count, stored_round);
         let answer = wait(self.client.begin(request), cancel)?;
-        let Answer::Folded { is_listed, .. } = answer else {
+        let Answer::Merged { is_listed, .. } = answer else {
             return Err(ClientError::OtherAnswer.into());
         };
         tracing::info!(%job, merge, segment_count, %segment, is_listed, "merged segments");
@@ -120,7 +112,7 @@ impl MergeRuntime {
 
 impl Runtime for MergeRuntime {
     fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending {
-        let RuntimeKind::Fold { job, fold: merge } = task.spec.description.runtime else {
+        let RuntimeKind::Merge { job, merge } = task.spec.description.runtime else {
             unreachable!("the description selects the runtime");
         };
         ending(self.merge(job, merge, cancel), |error| {

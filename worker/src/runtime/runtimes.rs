@@ -30,7 +30,7 @@ pub struct Runtimes {
     command: CommandRuntime,
     noop: NoopRuntime,
     pub(super) merge: MergeRuntime,
-    pub(super) mark: LiveSetRuntime,
+    pub(super) live_set: LiveSetRuntime,
 }
 
 /// Creates the runtime for one of the masters' internal jobs. It needs no other part of a worker.
@@ -41,8 +41,8 @@ pub(crate) fn internal_runtime(
     place: PathBuf,
 ) -> Option<Box<dyn Runtime>> {
     match kind {
-        RuntimeKind::Fold { .. } => Some(Box::new(MergeRuntime::new(client, worker, place))),
-        RuntimeKind::Mark { .. } => Some(Box::new(LiveSetRuntime::new(client, worker, place))),
+        RuntimeKind::Merge { .. } => Some(Box::new(MergeRuntime::new(client, worker, place))),
+        RuntimeKind::LiveSet { .. } => Some(Box::new(LiveSetRuntime::new(client, worker, place))),
         _ => None,
     }
 }
@@ -54,7 +54,7 @@ impl Runtimes {
         let clock = context.clock;
         let place = context.spawner.folder().to_owned();
         let merge = MergeRuntime::new(context.client.clone(), context.worker, place.clone());
-        let mark = LiveSetRuntime::new(context.client.clone(), context.worker, place);
+        let live_set = LiveSetRuntime::new(context.client.clone(), context.worker, place);
         let command = CommandRuntime::new(context.clone());
         Runtimes {
             context,
@@ -63,15 +63,15 @@ impl Runtimes {
             command,
             noop: NoopRuntime::new(clock),
             merge,
-            mark,
+            live_set,
         }
     }
 
     pub(super) fn of(&mut self, kind: &RuntimeKind) -> &mut dyn Runtime {
         match kind {
             RuntimeKind::Noop(_) => &mut self.noop,
-            RuntimeKind::Fold { .. } => &mut self.merge,
-            RuntimeKind::Mark { .. } => &mut self.mark,
+            RuntimeKind::Merge { .. } => &mut self.merge,
+            RuntimeKind::LiveSet { .. } => &mut self.live_set,
             RuntimeKind::Command { .. } | RuntimeKind::Stored { .. } => &mut self.command,
             RuntimeKind::Calls(_) => unreachable!("calls go through `execute_next`"),
         }

@@ -186,7 +186,7 @@ impl Job {
     pub fn output_sizes(&self) -> Result<Vec<OutputSize>> {
         // Tasks arrive in the order in which they were recorded.
         let mut sizes = BTreeMap::new();
-        let mut written = self.client().outputs_in(&self.whole()?, client::Lineage::ALL);
+        let mut written = self.client().outputs_in(&self.whole()?, client::WholeJob::ALL);
         while let Some(it) = written.next_task()? {
             let task = it.task_index;
             let bytes = it.outputs.iter().map(output_length).sum();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::Lineage;
+use client::WholeJob;
 use node::text::quoted;
 use proto::description::{
     ALL_CPUS, Array, CONDA_INPUT, IMAGE_INPUT, IN_START_FOLDER, InputSource, JobDescription,
@@ -77,7 +77,7 @@ impl Job {
 
     /// Returns the description that advice refers to. A limit is the highest that a task has reached,
     /// or else that of all parts. A request is missing if the parts differ in it.
-    pub(crate) fn advised(&self, whole: &Lineage, newest: &Description) -> Result<Description> {
+    pub(crate) fn advised(&self, whole: &WholeJob, newest: &Description) -> Result<Description> {
         let mut parts = Vec::new();
         if whole.has_retries() {
             for part in whole.parts() {

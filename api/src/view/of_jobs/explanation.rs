@@ -6,7 +6,7 @@ mod sentences;
 
 use client::logic::explain::ReportedReason;
 use client::logic::jobs::JobSelector;
-use client::{ClientError, Lineage, Part, TaskExplanation};
+use client::{ClientError, Part, TaskExplanation, WholeJob};
 use node::clock::time_of_day;
 use proto::ids::{NodeId, TaskIndex};
 use proto::status::{self as wire, Role};
@@ -178,7 +178,7 @@ impl Job {
     }
 
     /// Asks about the parts that decide the state, and gives the tasks their numbers in the whole.
-    fn explain_parts(&self, whole: &Lineage, task: Option<u64>) -> Result<TaskExplanation> {
+    fn explain_parts(&self, whole: &WholeJob, task: Option<u64>) -> Result<TaskExplanation> {
         let of_part = |part: &Part, task: Option<TaskIndex>| {
             let mut found = match self.client().explain(JobSelector::Id(part.id()), task) {
                 Err(error @ ClientError::NoTask { .. }) => {

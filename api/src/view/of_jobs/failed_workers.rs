@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use client::{Accounting, Client, Lineage, Roster};
+use client::{Accounting, Client, Roster, WholeJob};
 use proto::ids::NodeId;
 
 /// The most tasks whose accounting one command reads.
@@ -12,7 +12,7 @@ const TASKS: usize = 1_000;
 
 /// A reader of the workers of a job's failed tasks.
 pub(crate) struct FailedWorkers<'a> {
-    whole: &'a Lineage,
+    whole: &'a WholeJob,
     parts: Vec<Accounting<'a>>,
     roster: Roster,
     left: usize,
@@ -20,7 +20,7 @@ pub(crate) struct FailedWorkers<'a> {
 
 impl FailedWorkers<'_> {
     /// Returns `None` if no task has failed.
-    pub(crate) fn of<'a>(client: &'a Client, whole: &'a Lineage) -> Option<FailedWorkers<'a>> {
+    pub(crate) fn of<'a>(client: &'a Client, whole: &'a WholeJob) -> Option<FailedWorkers<'a>> {
         let job = Some(whole.summary()).filter(|it| it.failed_count > 0)?;
         let parts = match job.done_count {
             // The worker hardly matters then, and the user should not wait for it.

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use client::Lineage;
+use client::WholeJob;
 use proto::ids::NodeId;
 use proto::messages::summary::FailureCount;
 use proto::segment::Output;
@@ -136,7 +136,7 @@ impl Job {
     }
 
     /// Reads the workers and last lines of tasks. It leaves out those beyond [`READ_BYTES`].
-    fn samples(&self, whole: &Lineage, mut tasks: Vec<u64>) -> Result<BTreeMap<u64, Sample>> {
+    fn samples(&self, whole: &WholeJob, mut tasks: Vec<u64>) -> Result<BTreeMap<u64, Sample>> {
         tasks.sort_unstable();
         let client = self.client();
         let mut sections =

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::Lineage;
+use client::WholeJob;
 use proto::ids::{JobId, LogIndex};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -67,7 +67,7 @@ impl Job {
         sorted.sort_by_key(|it| it.1.log_index());
         let statuses =
             self.cluster.statuses(&Vec::from_iter(sorted.iter().map(|it| it.1.clone())))?;
-        let job = |(status, (needs, _)): (JobStatus, &(BTreeMap<JobId, bool>, Lineage))| {
+        let job = |(status, (needs, _)): (JobStatus, &(BTreeMap<JobId, bool>, WholeJob))| {
             let needs = needs.iter().filter(|it| jobs.contains_key(it.0));
             let follows = needs.clone().filter(|it| *it.1).map(|it| it.0.to_uuid()).collect();
             FlowJob { status, needs: needs.map(|it| it.0.to_uuid()).collect(), follows }
@@ -76,7 +76,7 @@ impl Job {
     }
 
     /// Returns the jobs that a job needs, each with true if it follows that one.
-    fn needs(&self, whole: &Lineage) -> Result<BTreeMap<JobId, bool>> {
+    fn needs(&self, whole: &WholeJob) -> Result<BTreeMap<JobId, bool>> {
         let options = self.client().describe_fully(whole.id())?.0.options();
         let needed =
             options.after.iter().map(|it| it.job).chain(options.results.iter().map(|it| it.job));

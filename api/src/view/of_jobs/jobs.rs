@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::logic::answers::JobSummary;
-use client::{JobRetention, Lineage, Part};
+use client::{JobRetention, Part, WholeJob};
 use proto::ids::{JobId, LogIndex};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -135,7 +135,7 @@ impl JobStatus {
         })
     }
 
-    pub(crate) fn of_whole(whole: &Lineage) -> JobStatus {
+    pub(crate) fn of_whole(whole: &WholeJob) -> JobStatus {
         JobStatus {
             cancelled: whole.cancelled_count(),
             reused: whole.reused_count(),
@@ -267,7 +267,7 @@ impl Job {
         Ok(notices.iter().map(|it| plain_text(it.as_bytes())).collect())
     }
 
-    pub(crate) fn status_of(&self, whole: &Lineage) -> Result<JobStatus> {
+    pub(crate) fn status_of(&self, whole: &WholeJob) -> Result<JobStatus> {
         let mut status = self.cluster.statuses(std::slice::from_ref(whole))?.remove(0);
         if let Some(name) = &self.name {
             status.name = name.to_string();
@@ -321,16 +321,16 @@ impl Cluster {
     }
 
     /// Returns the status of each job, with the jobs that it still waits for.
-    pub(crate) fn statuses(&self, wholes: &[Lineage]) -> Result<Vec<JobStatus>> {
+    pub(crate) fn statuses(&self, wholes: &[WholeJob]) -> Result<Vec<JobStatus>> {
         let may_wait = |it: &&Part| {
             JobState::of(it.summary.state) == JobState::Queued || it.has_blocked_tasks()
         };
-        let queued = wholes.iter().flat_map(Lineage::open_parts).filter(may_wait).map(Part::id);
+        let queued = wholes.iter().flat_map(WholeJob::open_parts).filter(may_wait).map(Part::id);
         let mut awaited = BTreeMap::<JobId, Vec<Uuid>>::new();
         for it in self.client().awaited(&Vec::from_iter(queued.collect::<BTreeSet<_>>()))? {
             awaited.entry(it.by).or_default().push(it.job.to_uuid());
         }
-        let status = |whole: &Lineage| {
+        let status = |whole: &WholeJob| {
             let after = whole.open_parts().filter_map(|part| awaited.get(&part.id()));
             let after: Vec<Uuid> = after.flatten().copied().collect();
             JobStatus {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use client::{Lineage, Part};
+use client::{Part, WholeJob};
 use node::clock::{Clock, time_of_day};
 use proto::ids::NodeId;
 use proto::segment::{AccountingEntry, REUSED_ATTEMPT};
@@ -67,7 +67,7 @@ pub struct Report {
 pub struct Scan {
     job: Job,
     /// The job as of the last step. Another retry makes the scan begin again.
-    whole: Lineage,
+    whole: WholeJob,
     description: Description,
     counted: RoaringBitmap,
     /// The stripes that this round has read. A round passes each once, because the accounting of

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use client::logic::answers::OutcomeRange;
-use client::{Client, ClientError, Lineage};
+use client::{Client, ClientError, WholeJob};
 use proto::ids::{JobId, TaskIndex};
 use proto::status::TaskState;
 
@@ -32,7 +32,7 @@ impl Outcomes<'_> {
 
     pub(crate) fn of_whole<'a>(
         client: &'a Client,
-        whole: &Lineage,
+        whole: &WholeJob,
         tasks: Range<u64>,
     ) -> Outcomes<'a> {
         let mut outcomes = Outcomes::new(client, whole.id(), tasks);

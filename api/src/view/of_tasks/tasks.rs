@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::SystemTime;
 
-use client::Lineage;
+use client::WholeJob;
 use client::logic::answers::OutcomeRange;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -161,7 +161,7 @@ impl Job {
 
     fn runs(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
         first_task: u64,
         state: Option<TaskState>,
         (most_read, most_listed): (usize, usize),

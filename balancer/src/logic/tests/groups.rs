@@ -46,7 +46,7 @@ impl Scene {
     ) {
         for _ in 0..ms / 500 {
             self.wait_renewing(Duration::from_millis(500));
-            let beat = WorkerHeartbeat { deal_echo: 9, ..self.beat(worker, 4) };
+            let beat = WorkerHeartbeat { dispatch_echo: 9, ..self.beat(worker, 4) };
             self.heartbeat_with(worker, beat, own, foreign);
         }
     }
@@ -331,7 +331,7 @@ fn a_worker_that_moved_away_finishes_its_tasks_and_gets_no_more() {
     scene.feed(10, &[grant(JOB, 6, 0..10)], &[job_record(10)]);
     let dispatch = scene.dispatches().remove(0);
     let held = [range(JOB, dispatch.tasks.clone(), dispatch.attempt)];
-    let beat = WorkerHeartbeat { refusing: 3, deal_echo: 1, ..scene.beat(&worker, 2) };
+    let beat = WorkerHeartbeat { refusing: 3, dispatch_echo: 1, ..scene.beat(&worker, 2) };
     scene.heartbeat_with(&worker, beat, &held, &[]);
     assert_eq!(scene.answer_to(&worker), Some((1, 7, 1)), "it hears what it must kill");
     assert_eq!((scene.balancer.worker_count(), scene.balancer.reachable_count()), (0, 0));
@@ -380,7 +380,7 @@ fn a_seat_in_another_group_resets_the_state() {
     // The worker does not know yet that it was moved. It gets no tasks and no epoch of another
     // group.
     let held = [range(JOB, dispatch.tasks.clone(), dispatch.attempt)];
-    let beat = WorkerHeartbeat { deal_echo: 1, ..scene.beat(&worker, 2) };
+    let beat = WorkerHeartbeat { dispatch_echo: 1, ..scene.beat(&worker, 2) };
     scene.heartbeat_with(&worker, beat, &held, &[]);
     assert_eq!(scene.answer_to(&worker), Some((0, 0, 1)));
     assert!(scene.orders(&worker).is_empty() && scene.dispatches().is_empty());

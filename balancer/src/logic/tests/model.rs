@@ -77,7 +77,7 @@ impl Worker {
             worker_incarnation: self.incarnation,
             assignment: 7,
             epoch: self.epoch,
-            deal_echo: self.echo,
+            dispatch_echo: self.echo,
             slot_count: SLOTS as u32,
             cpu_milli: 1_000 * SLOTS as u64,
             memory_bytes: 1 << 30,
@@ -392,7 +392,7 @@ impl World {
             }
         } else if let Some((_, reply)) = read::<WorkerHeartbeatReply>(&record) {
             worker.epoch = worker.epoch.max(reply.epoch);
-            worker.echo = reply.last_deal;
+            worker.echo = reply.last_dispatch;
             for order in kill_orders(&record) {
                 let is_it = |&(task, attempt): &(u64, u64)| {
                     let tasks = order.first_task..order.first_task + order.task_count;

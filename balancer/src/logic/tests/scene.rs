@@ -466,7 +466,7 @@ impl Scene {
         echo: u64,
         ranges: &[AttemptRange],
     ) {
-        let heartbeat = WorkerHeartbeat { deal_echo: echo, ..self.beat(sender, slots) };
+        let heartbeat = WorkerHeartbeat { dispatch_echo: echo, ..self.beat(sender, slots) };
         self.receive_from_worker(sender, &encode(&heartbeat, &[bytes_of(ranges)]));
     }
 
@@ -489,7 +489,7 @@ impl Scene {
         self.effects.iter().rev().find_map(|effect| match effect {
             NetworkEffect::Send { to, record } if *to == worker.peer => {
                 let (_, it) = read::<WorkerHeartbeatReply>(record)?;
-                Some((it.epoch, it.assignment, it.last_deal))
+                Some((it.epoch, it.assignment, it.last_dispatch))
             }
             _ => None,
         })
@@ -531,7 +531,7 @@ impl Scene {
                 job: job.into(),
                 tasks: request.first_task..request.first_task + request.task_count,
                 attempt: request.attempt,
-                number: request.deal,
+                number: request.dispatch,
             });
         }
         self.forget::<WorkerRequest>();

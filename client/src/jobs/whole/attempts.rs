@@ -6,7 +6,7 @@ use proto::status::TaskState;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::jobs::live::Attempt;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::results::output_paths::{OutputAt, at};
 
 /// Internal. An attempt whose outputs can be read.
@@ -26,7 +26,7 @@ impl Client {
     /// Internal. Lists the stored attempts of a task, the oldest first.
     pub fn stored_attempts(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
         task: TaskIndex,
     ) -> Result<Vec<StoredAttempt>, ClientError> {
         if task.0 >= whole.task_count() {

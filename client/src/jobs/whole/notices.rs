@@ -14,7 +14,7 @@ use super::details::Details;
 use super::old_workers::Doubt;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::notes::{Code, Notes, last_notices, notices_among, read_notice};
 use crate::results::outputs::output_length;
 
@@ -50,12 +50,12 @@ struct Tally {
 impl Client {
     /// Returns the sentences that the user of a job must know although its tasks are done, or will
     /// be. Each says how many tasks it concerns.
-    pub fn notices(&self, whole: &Lineage) -> Result<Vec<String>, ClientError> {
+    pub fn notices(&self, whole: &WholeJob) -> Result<Vec<String>, ClientError> {
         Ok(self.coded_notices(whole)?.texts().to_vec())
     }
 
     /// Works like [`Client::notices`], with their codes.
-    pub fn coded_notices(&self, whole: &Lineage) -> Result<Notes, ClientError> {
+    pub fn coded_notices(&self, whole: &WholeJob) -> Result<Notes, ClientError> {
         let mut notes = self.notices_without_repairs(whole)?;
         notes.push(Code::MixedResults, self.mixture(whole)?);
         Ok(notes)
@@ -67,11 +67,11 @@ impl Client {
     }
 
     /// Works like [`Client::notices`], but says nothing of repairs.
-    pub fn notices_of_workers(&self, whole: &Lineage) -> Result<Vec<String>, ClientError> {
+    pub fn notices_of_workers(&self, whole: &WholeJob) -> Result<Vec<String>, ClientError> {
         Ok(self.notices_without_repairs(whole)?.texts().to_vec())
     }
 
-    fn notices_without_repairs(&self, whole: &Lineage) -> Result<Notes, ClientError> {
+    fn notices_without_repairs(&self, whole: &WholeJob) -> Result<Notes, ClientError> {
         let tally = self.tally(whole)?;
         let mut notes = tally.sentences();
         notes.push(Code::Checkpoint, tally.unsaved);
@@ -92,7 +92,7 @@ impl Client {
     }
 
     /// Returns the codes of the notices of all tasks.
-    pub(crate) fn notice_codes_of_job(&self, whole: &Lineage) -> Result<Vec<Code>, ClientError> {
+    pub(crate) fn notice_codes_of_job(&self, whole: &WholeJob) -> Result<Vec<Code>, ClientError> {
         let mut tasks = Vec::new();
         for (position, part) in whole.counted_parts() {
             if part.entry.noticed_count == 0 {
@@ -101,7 +101,7 @@ impl Client {
             let sample = self.details(part.id())?.noticed;
             if (sample.len() as u64) < part.entry.noticed_count {
                 // The masters' sample may lack the only task with some notice.
-                return self.notice_codes_in(whole, Lineage::ALL);
+                return self.notice_codes_in(whole, WholeJob::ALL);
             }
             tasks.extend(counted_tasks(whole, position, &sample));
         }
@@ -111,7 +111,7 @@ impl Client {
 
     fn notice_codes_in(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
         tasks: &[Range<u64>],
     ) -> Result<Vec<Code>, ClientError> {
         let mut codes = BTreeSet::new();
@@ -131,7 +131,7 @@ impl Client {
     /// Calls `visit` with each notice that is stored beside the outputs of these tasks.
     pub fn visit_notices(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
         tasks: Range<u64>,
         mut visit: impl FnMut(u64, Code, &str),
     ) -> Result<(), ClientError> {
@@ -161,7 +161,7 @@ impl Client {
         Ok(last_notices(&end).map(|line| notice(read_notice(&line))).collect())
     }
 
-    fn tally(&self, whole: &Lineage) -> Result<Tally, ClientError> {
+    fn tally(&self, whole: &WholeJob) -> Result<Tally, ClientError> {
         let mut tally = Tally::default();
         for (position, part) in whole.counted_parts() {
             let noticed_count = part.entry.noticed_count;
@@ -189,7 +189,7 @@ impl Client {
     /// Reads the notices of tasks that stand for `task_count` tasks.
     fn add_notices(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
         tasks: &[Range<u64>],
         task_count: u64,
         tally: &mut Tally,
@@ -226,7 +226,7 @@ impl Client {
     }
 
     /// Says how many tasks each version has done, if there are several.
-    fn mixture(&self, whole: &Lineage) -> Result<Option<String>, ClientError> {
+    fn mixture(&self, whole: &WholeJob) -> Result<Option<String>, ClientError> {
         let versions = if whole.has_retries() { self.versions(whole)? } else { Vec::new() };
         let mut counts = BTreeMap::<u32, u64>::new();
         for (range, part) in
@@ -275,7 +275,7 @@ impl Tally {
 }
 
 /// Returns the tasks of one part's sample that still count, by their numbers in the whole job.
-fn counted_tasks(whole: &Lineage, position: usize, sample: &[Range<u64>]) -> Vec<Range<u64>> {
+fn counted_tasks(whole: &WholeJob, position: usize, sample: &[Range<u64>]) -> Vec<Range<u64>> {
     let counted = sample.iter().filter_map(|range| whole.counted_number(position, range.start));
     counted.map(|task| task..task + 1).collect()
 }

@@ -10,7 +10,7 @@ use proto::ids::JobId;
 
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 
 const OTHER_VARIABLES: &str =
     "workers before 0.4.0 may have let a .sif or conda replace the job's variables";
@@ -35,7 +35,7 @@ pub struct Doubt {
 impl Client {
     /// Returns the doubt about a job's results, if there is one. A job that was done since the upgrade
     /// costs no request.
-    pub fn doubt(&self, whole: &Lineage) -> Result<Option<Doubt>, ClientError> {
+    pub fn doubt(&self, whole: &WholeJob) -> Result<Option<Doubt>, ClientError> {
         let mut doubt: Option<Doubt> = None;
         for (_, part) in whole.counted_parts() {
             // The masters count the tasks that newer workers have done. Reused ones were checked before.
@@ -59,7 +59,7 @@ impl Client {
     /// Returns the first job with a doubt whose results this one has read, also through other jobs.
     pub(super) fn doubted_source(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
     ) -> Result<Option<(JobId, Doubt)>, ClientError> {
         let mut open = self.sources(whole)?;
         let mut seen = BTreeSet::new();
@@ -82,7 +82,7 @@ impl Client {
     }
 
     /// Returns the jobs whose results a job reads.
-    fn sources(&self, whole: &Lineage) -> Result<Vec<JobId>, ClientError> {
+    fn sources(&self, whole: &WholeJob) -> Result<Vec<JobId>, ClientError> {
         let first = &whole.parts()[0];
         if first.entry.ready_us == 0 && first.entry.current_count > 0 {
             // The masters would have recorded its wait.
@@ -112,7 +112,9 @@ impl Client {
         }
         for input in &options.results {
             let Some(tasks) = tasks_with_stdout(input) else { continue };
-            match self.lineage(input.job).and_then(|source| self.has_cut_stdout(&source, &[tasks]))
+            match self
+                .whole_of_original(input.job)
+                .and_then(|source| self.has_cut_stdout(&source, &[tasks]))
             {
                 Ok(false) => {}
                 Err(error) if !error.is_of_missing_job() => return Err(error),

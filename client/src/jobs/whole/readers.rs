@@ -14,7 +14,7 @@ use proto::status::TaskState;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::OutcomeRange;
-use crate::logic::whole::{Lineage, Part};
+use crate::logic::whole::{Part, WholeJob};
 use crate::results::accounting::Accounting;
 use crate::results::output_paths::OutputAt;
 
@@ -22,7 +22,7 @@ impl Client {
     /// Returns the tasks whose outcomes are chosen.
     pub fn tasks_in(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
         is_chosen: &dyn Fn(&OutcomeRange) -> bool,
     ) -> Result<Vec<Range<u64>>, ClientError> {
         let mut tasks = Vec::new();
@@ -38,7 +38,7 @@ impl Client {
     /// Works like [`Client::output_at`].
     pub fn output_in(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
         TaskIndex(task): TaskIndex,
         path: &[u8],
     ) -> Result<OutputAt, ClientError> {
@@ -53,7 +53,7 @@ impl Client {
     /// Returns the standard output and standard error of the finished tasks, in order.
     pub fn logs_in(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
     ) -> impl Iterator<Item = Result<TaskOutputs, ClientError>> {
         let of_parts = whole.counted_parts().map(move |(at, part)| {
             let mut logs = self.job_logs(part.id());
@@ -67,7 +67,10 @@ impl Client {
     }
 
     /// Returns a reader of each part's accounting, after waiting for what is still on its way.
-    pub fn accounting_of_parts(&self, whole: &Lineage) -> Result<Vec<Accounting<'_>>, ClientError> {
+    pub fn accounting_of_parts(
+        &self,
+        whole: &WholeJob,
+    ) -> Result<Vec<Accounting<'_>>, ClientError> {
         let of_part = |part: &Part| {
             let mut accounting = self.accounting(part.id())?;
             accounting.await_late(&part.summary).map(|()| accounting)
@@ -78,7 +81,7 @@ impl Client {
     /// Returns the accounting of the finished tasks, in order.
     pub fn accounting_in(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
     ) -> Result<impl Iterator<Item = Result<AccountingEntry, ClientError>>, ClientError> {
         let of_parts = self.accounting_of_parts(whole)?.into_iter().enumerate();
         let of_parts = of_parts.map(move |(at, mut entries)| {
@@ -97,7 +100,7 @@ impl Client {
     /// Works like [`Client::task_map`]. A task that a retry has run counts as repeated.
     pub fn task_map_in(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
         tasks: Range<u64>,
         cell_tasks: u64,
     ) -> Result<Vec<MapCell>, ClientError> {
@@ -122,7 +125,7 @@ impl Client {
     /// Works like [`Client::failure_counts`].
     pub fn failure_counts_in(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
         sample_count: u32,
     ) -> Result<Vec<(FailureCount, Vec<u64>)>, ClientError> {
         if !whole.has_retries() {

@@ -5,7 +5,7 @@ use proto::time::Duration;
 
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::reuse::checkpoint_version;
 
 /// All that a retry can repair.
@@ -18,7 +18,7 @@ struct Version {
 impl Client {
     /// Returns the version of each part. The first job has version 1, and each other program, list
     /// of arguments, environment or folder has the next number.
-    pub fn versions(&self, whole: &Lineage) -> Result<Vec<u32>, ClientError> {
+    pub fn versions(&self, whole: &WholeJob) -> Result<Vec<u32>, ClientError> {
         let first = self.first_job(&whole.parts()[0].summary)?;
         if first == whole.id() {
             return self.versions_of_first(whole);
@@ -32,7 +32,7 @@ impl Client {
     /// Returns the time since tasks could first start with the version of the part `job`.
     pub fn age_of_version(&self, job: JobId) -> Result<Duration, ClientError> {
         self.catch_up()?;
-        let whole = self.lineage(job)?;
+        let whole = self.whole_of_original(job)?;
         let versions = self.versions(&whole)?;
         let own = whole.position_of(job).map(|position| versions[position]);
         let same = whole.parts().iter().zip(versions).filter(|(_, version)| Some(*version) == own);
@@ -42,14 +42,14 @@ impl Client {
 
     /// Records that a retry runs a new version, although its description does not show that.
     pub fn label_as_repair(&self, retry: JobId) -> Result<(), ClientError> {
-        let earlier = self.versions(&self.lineage(retry)?.before(retry))?;
+        let earlier = self.versions(&self.whole_of_original(retry)?.before(retry))?;
         let mut labels = self.labels(retry)?;
         labels.version = next_number(&earlier);
         self.label(retry, &labels);
         Ok(())
     }
 
-    fn versions_of_first(&self, whole: &Lineage) -> Result<Vec<u32>, ClientError> {
+    fn versions_of_first(&self, whole: &WholeJob) -> Result<Vec<u32>, ClientError> {
         let mut versions = Vec::new();
         let mut numbers = vec![1];
         for (position, part) in whole.parts().iter().enumerate().skip(1) {

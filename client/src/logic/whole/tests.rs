@@ -37,7 +37,7 @@ fn each_task_has_its_first_done_outcome_or_else_an_open_or_the_newest_one() {
         for (at, task) in (0..jobs.len()).flat_map(|at| (0..12).map(move |task| (at, task))) {
             jobs[at].extend((at == 0 || rng.bool()).then(|| (task, STATES[rng.usize(..4)])));
         }
-        let whole = Lineage::of(jobs.iter().enumerate().map(|(at, it)| part(at, it)).collect());
+        let whole = WholeJob::of(jobs.iter().enumerate().map(|(at, it)| part(at, it)).collect());
         let wanted = (0..12).map(|task| {
             let done = jobs.iter().position(|it| it.get(&task) == Some(&TaskState::Done));
             let open = jobs.iter().rposition(|it| it.get(&task) == Some(&TaskState::Queued));
@@ -62,7 +62,7 @@ fn an_overtaken_task_counts_only_if_the_part_that_was_first_is_forgotten() {
             .collect::<Vec<_>>();
         parts[0].entry.shrunk_index = shrunk_index;
         parts[1].overtaken = std::iter::once(0..1).collect();
-        Lineage::of(parts).part_of(0)
+        WholeJob::of(parts).part_of(0)
     };
     assert_eq!(counted([Done, Queued], 0), 2);
     assert_eq!(counted([Queued, Failed], 0), 2);

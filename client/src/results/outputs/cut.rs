@@ -7,7 +7,7 @@ use proto::status::OutputKind;
 
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::results::output_paths::output_path;
 
 /// The streams whose middle is missing, among the outputs that a call has read.
@@ -37,7 +37,7 @@ impl Client {
     /// Returns true if the standard output of a task lacks its middle. Workers before 0.4.0 cut it.
     pub(crate) fn has_cut_stdout(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
         tasks: &[Range<u64>],
     ) -> Result<bool, ClientError> {
         let mut sections = self.sections_in(whole, tasks);

@@ -21,7 +21,7 @@ use crate::files::local::FileProgress;
 use crate::files::partial::Partial;
 use crate::files::tree::TreeProgress;
 use crate::files::tree::get::{FinalAttributes, TreeDownload, fill_new_folder};
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::results::output_paths::output_path;
 
 /// The mode of an implicit parent folder of an output.
@@ -59,14 +59,14 @@ impl Client {
     /// Works like [`Client::get_job_outputs_with`], for a whole job.
     pub fn get_outputs_in(
         &self,
-        whole: &Lineage,
+        whole: &WholeJob,
         to: &Path,
         progress: &mut dyn FnMut(TreeProgress),
         cut: &mut CutStreams,
     ) -> Result<TreeProgress, ClientError> {
         fill_new_folder(to, |part| {
             let mut fetching = TreeDownload::new(self, self.modes, progress);
-            let mut outputs = self.outputs_in(whole, Lineage::ALL);
+            let mut outputs = self.outputs_in(whole, WholeJob::ALL);
             while let Some(task) = outputs.next_task()? {
                 cut.add(task.task_index, &task.outputs);
                 let folder = part.join(task.task_index.to_string());

@@ -12,7 +12,7 @@ use super::cut::CutStreams;
 use super::left_files::Audience;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::results::output_paths::{OutputAt, all_outputs, at};
 use crate::results::sections::begin_segment;
 use crate::results::segment_map::{SegmentCache, SegmentMap};
@@ -26,7 +26,7 @@ pub struct ResultReader {
 
 #[derive(Debug)]
 struct State {
-    whole: Lineage,
+    whole: WholeJob,
     parts: BTreeMap<JobId, Segments>,
     /// The segments that threads are fetching without the lock.
     fetching: BTreeSet<FileId>,
@@ -42,7 +42,7 @@ struct Segments {
 impl ResultReader {
     /// Creates a reader without fetching anything.
     #[must_use]
-    pub fn new(whole: Lineage) -> ResultReader {
+    pub fn new(whole: WholeJob) -> ResultReader {
         let state = State { whole, parts: BTreeMap::new(), fetching: BTreeSet::new() };
         ResultReader { state: Mutex::new(state), fetch_ended: Condvar::new() }
     }
@@ -52,7 +52,7 @@ impl ResultReader {
     }
 
     /// Returns the job as this reader has seen it last.
-    pub fn whole(&self) -> Lineage {
+    pub fn whole(&self) -> WholeJob {
         self.state().whole.clone()
     }
 

@@ -5,7 +5,7 @@ use node::logic::network::{Peer, Sender};
 use node::logic::ranges::without;
 use proto::ids::{Epoch, LogIndex, NodeId, RequestId};
 use proto::limits;
-use proto::messages::job::{JobAccepted, SegmentFolded};
+use proto::messages::job::{JobAccepted, SegmentMerged};
 use proto::messages::keyspace::KeyResult;
 use proto::messages::node::{
     LeaseRenew, LeaseReply, NodeForgotten, NodeRegistered, RangesUnfinished,
@@ -109,10 +109,10 @@ impl Master {
                 send(peer, request, encode(&result, &[]), effects);
             }
             (_, Output::Merged { index, is_listed }) => {
-                let merged = SegmentFolded {
+                let merged = SegmentMerged {
                     index: index.0,
                     is_listed: u8::from(is_listed),
-                    ..SegmentFolded::default()
+                    ..SegmentMerged::default()
                 };
                 send(peer, request, encode(&merged, &[]), effects);
             }

@@ -8,7 +8,7 @@ use node::logic::refusal::Refusal;
 use proto::access::{OwnerId, key_of, required_tier};
 use proto::ids::{ClusterId, Epoch, Incarnation, LogIndex};
 use proto::limits::{self, CLIENT_WINDOW};
-use proto::messages::job::{JobCancel, JobChange, JobSubmit, SegmentFold};
+use proto::messages::job::{JobCancel, JobChange, JobSubmit, SegmentMerge};
 use proto::messages::keyspace::{KeyCompare, KeyTransaction, KeyWrite};
 use proto::messages::lock::{LockRenew, LockTake};
 use proto::messages::loss::KeeperQuery;
@@ -89,7 +89,7 @@ impl Master {
             JobCancel::TYPE
             | JobChange::TYPE
             | KeyTransaction::TYPE
-            | SegmentFold::TYPE
+            | SegmentMerge::TYPE
             | NodeForget::TYPE => {
                 self.propose(sender, record, client_change(record)?, effects);
             }
@@ -631,11 +631,11 @@ fn client_change(record: &Record<'_>) -> Result<ClientChange, RecordError> {
             let change = transaction_of(parts, transaction.stored_round);
             change.ok_or(RecordError::Part { message_type, part: "bytes" })?
         }
-        SegmentFold::TYPE => {
-            let merged = record.read::<SegmentFold>()?;
+        SegmentMerge::TYPE => {
+            let merged = record.read::<SegmentMerge>()?;
             ClientChange::Merge {
                 job: merged.job_uuid.into(),
-                merge: merged.fold,
+                merge: merged.merge,
                 file: merged.segment_uuid.into(),
                 segment_count: merged.segment_count,
                 worker: merged.worker_uuid.into(),

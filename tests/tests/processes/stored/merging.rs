@@ -69,7 +69,7 @@ fn merging_keeps_all_results_even_if_a_worker_is_killed_in_a_merge() {
     client.submit(submission).unwrap();
 
     let workers = cluster.tier("worker");
-    until("a worker in the middle of a fold", LONG, || {
+    until("a worker in the middle of a merge", LONG, || {
         let worker = workers.iter().find(|worker| open_merges(&cluster, worker) > 0)?;
         let pid = worker.pid.expect("it runs");
         let _frozen = Frozen::freeze(pid);

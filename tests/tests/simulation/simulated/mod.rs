@@ -54,7 +54,7 @@ fn the_bank_simulation_keeps_every_invariant() {
         "keys revoked",
         "requests denied",
         "locks held",
-        "segments folded",
+        "segments merged",
         "results read back",
         "tasks re-queued",
         "groups lost",

@@ -254,12 +254,12 @@ impl Fixture {
         &mut self,
         link: Link,
         epoch: u64,
-        last_deal: u64,
+        last_dispatch: u64,
         orders: &[AttemptRange],
     ) {
         let reply = WorkerHeartbeatReply {
             epoch,
-            last_deal,
+            last_dispatch,
             assignment: ASSIGNMENT,
             ..WorkerHeartbeatReply::default()
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use client::{Client, ClientError, Lineage};
+use client::{Client, ClientError, WholeJob};
 use proto::ids::JobId;
 use serde::{Deserialize, Serialize};
 
@@ -54,7 +54,7 @@ impl Surroundings {
     }
 
     /// Adds a job whose results are an input.
-    pub(in crate::runtime) fn add_source(&mut self, whole: &Lineage, gap: Option<String>) {
+    pub(in crate::runtime) fn add_source(&mut self, whole: &WholeJob, gap: Option<String>) {
         let retries = whole.parts()[1..].iter().filter(|part| part.summary.done_count > 0);
         self.sources.push((whole.id(), retries.map(|part| part.id()).collect()));
         self.gaps.extend(gap);
@@ -67,7 +67,7 @@ impl Surroundings {
         client: &Client,
     ) -> Result<bool, ClientError> {
         for (job, retries) in self.sources.iter().filter(|(_, retries)| !retries.is_empty()) {
-            let now = client.lineage(*job)?;
+            let now = client.whole_of_original(*job)?;
             if !retries.iter().all(|retry| now.parts().iter().any(|part| part.id() == *retry)) {
                 return Ok(false);
             }

@@ -69,7 +69,7 @@ impl Cluster {
         let failures = self.collections.failures;
         let mut options = Options::default();
         options.follows_output_trees = self.follows(Rule::FollowsOutputTrees);
-        let (task, resolved) = internal_job(name, failures, Runtime::Mark { round }, &options);
+        let (task, resolved) = internal_job(name, failures, Runtime::LiveSet { round }, &options);
         if self.jobs.contains_key(&task) {
             // A user's job already has this UUID.
             return self.back_off_live_set(log_time_us);

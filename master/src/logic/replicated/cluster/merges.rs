@@ -117,7 +117,7 @@ impl Cluster {
     fn begin_task(&mut self, id: JobId, number: u64, index: LogIndex, log_time_us: u64) {
         let Some(merge) = self.merges.merges.get_mut(&(id, number)) else { return };
         let name = format!("fold {number} of job {id}");
-        let runtime = Runtime::Fold { job: id, fold: number };
+        let runtime = Runtime::Merge { job: id, merge: number };
         let (task, resolved) = internal_job(&name, merge.failures, runtime, &Options::default());
         if self.jobs.contains_key(&task) {
             // A user's job already has this UUID.
@@ -230,11 +230,11 @@ impl Cluster {
                 Some(task) => assert_eq!(merges.tasks.get(&task), Some(&(id, number))),
                 None => {
                     let rests = (merge.backoff_until_us, id, number);
-                    assert!(merges.resting.contains_key(&rests), "a fold without a task rests");
+                    assert!(merges.resting.contains_key(&rests), "a merge without a task rests");
                 }
             }
         }
-        assert!(merges.resting.len() <= merges.merges.len(), "what rests is a fold");
+        assert!(merges.resting.len() <= merges.merges.len(), "what rests is a merge");
         for task in merges.tasks.keys() {
             let job = self.jobs.get(task).expect("an internal job is a job");
             assert!(!self.jobs_by_index.contains_key(&job.index) || !job.state.is_final());

@@ -118,7 +118,7 @@ impl<'a> Submission<'a> {
             FullDescription::decode(description).map_err(|error| invalid(error.to_string()))?;
         full.validate().map_err(|error| invalid(error.to_string()))?;
         let description = &full.description;
-        if matches!(description.runtime, Runtime::Fold { .. } | Runtime::Mark { .. }) {
+        if matches!(description.runtime, Runtime::Merge { .. } | Runtime::LiveSet { .. }) {
             return Err(invalid("only the masters' own jobs fold segments and mark blocks".into()));
         }
         let is_stored = matches!(description.runtime, Runtime::Stored { .. });

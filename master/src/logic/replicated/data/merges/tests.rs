@@ -83,7 +83,7 @@ impl TestCluster {
             let record = Records::of(&self.cluster.jobs[&task].record).next()?.ok()?;
             let (_, [_, _, description]) = record.open::<JobSubmit, 3>().ok()?;
             match JobDescription::decode(description).ok()?.runtime {
-                Runtime::Fold { job, fold: merge } => Some((task, job, merge)),
+                Runtime::Merge { job, merge } => Some((task, job, merge)),
                 _ => None,
             }
         });
@@ -98,7 +98,7 @@ impl TestCluster {
 fn is_listed(output: &Output) -> bool {
     match output {
         Output::Merged { is_listed, .. } => *is_listed,
-        other => panic!("a fold is answered by what became of it, not {other:?}"),
+        other => panic!("a merge is answered by what became of it, not {other:?}"),
     }
 }
 
@@ -110,7 +110,7 @@ fn only_a_registered_worker_can_complete_a_merge() {
     for number in 0..4 {
         driven.segment(JOB, number);
     }
-    let [(_, _, merge)] = driven.tasks()[..] else { panic!("one fold has begun") };
+    let [(_, _, merge)] = driven.tasks()[..] else { panic!("one merge has begun") };
     let before = driven.numbers(JOB);
     let strangers = [(NodeId(0), 0), (NodeId(9), 1), (balancer, 1), (WORKER, 0), (WORKER, 2)];
     for (node, incarnation) in strangers {
@@ -135,7 +135,7 @@ fn enough_segments_of_one_level_are_merged_into_one_of_the_next() {
     }
     assert!(driven.tasks().is_empty());
     driven.segment(JOB, 3);
-    let [(task, of, merge)] = driven.tasks()[..] else { panic!("one fold has begun") };
+    let [(task, of, merge)] = driven.tasks()[..] else { panic!("one merge has begun") };
     assert_eq!((of, driven.cluster.jobs[&task].priority), (JOB, i32::MAX));
     // Segments that arrive during the merge stay listed.
     driven.segment(JOB, 4);
@@ -291,7 +291,7 @@ fn a_long_segment_list_triggers_early_merges_and_backpressure() {
     assert!(driven.tasks().is_empty());
     // At half the limit, the job with the most segments is merged.
     driven.segment(JobId(2), 0);
-    let [(task, of, merge)] = driven.tasks()[..] else { panic!("one fold has begun") };
+    let [(task, of, merge)] = driven.tasks()[..] else { panic!("one merge has begun") };
     assert_eq!(of, JOB);
     for number in 1..31 {
         assert!(driven.cluster.has_space_for_segments(), "{number}");

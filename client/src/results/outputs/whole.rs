@@ -20,7 +20,7 @@ use crate::error::ClientError;
 use crate::files::modes::Modes;
 use crate::files::tree::TreeProgress;
 use crate::files::tree::get::{FinalAttributes, TreeDownload, fill_new_folder};
-use crate::logic::whole::Lineage;
+use crate::logic::whole::WholeJob;
 use crate::results::output_paths::{OutputAt, empty_stream};
 
 impl Client {
@@ -31,22 +31,22 @@ impl Client {
     /// [`ClientError::NotEnded`] for a task that is not done, and [`ClientError`].
     pub fn get_results(
         &self,
-        lineage: &Lineage,
+        whole: &WholeJob,
         path: &[u8],
         to: &Path,
     ) -> Result<(PathBuf, TreeProgress), ClientError> {
-        self.get_results_with(lineage, path, to, &mut CutStreams::default())
+        self.get_results_with(whole, path, to, &mut CutStreams::default())
     }
 
     /// Works like [`Client::get_results`], and adds the streams that lack their middle to `cut`.
     pub fn get_results_with(
         &self,
-        lineage: &Lineage,
+        whole: &WholeJob,
         path: &[u8],
         to: &Path,
         cut: &mut CutStreams,
     ) -> Result<(PathBuf, TreeProgress), ClientError> {
-        let reader = ResultReader::new(lineage.clone());
+        let reader = ResultReader::new(whole.clone());
         let selection =
             (!path.is_empty()).then(|| Selection::of(self, &reader, path, cut)).transpose()?;
         let size = fill_new_folder(to, |part| {
@@ -59,7 +59,7 @@ impl Client {
             });
             match &selection {
                 Some(selection) => write(&mut fetching, &selection.outputs, part)?,
-                None => self.each_result(lineage, Audience::Job, cut, &mut |task, outputs| {
+                None => self.each_result(whole, Audience::Job, cut, &mut |task, outputs| {
                     let path = part.join(task.to_string());
                     fetching.make_folder(FinalAttributes {
                         path: path.clone(),
@@ -78,22 +78,22 @@ impl Client {
     /// point to. Returns its pointer and the `stored_round` for [`Client::set_name`].
     pub fn put_results(
         &self,
-        lineage: &Lineage,
+        whole: &WholeJob,
         path: &[u8],
     ) -> Result<(Pointer, u64), ClientError> {
-        self.put_results_with(lineage, path, &mut CutStreams::default())
+        self.put_results_with(whole, path, &mut CutStreams::default())
     }
 
     /// Works like [`Client::put_results`], and adds the streams that lack their middle to `cut`.
     pub fn put_results_with(
         &self,
-        lineage: &Lineage,
+        whole: &WholeJob,
         path: &[u8],
         cut: &mut CutStreams,
     ) -> Result<(Pointer, u64), ClientError> {
         let round = self.ring()?.sweep_round;
         let found = (!path.is_empty())
-            .then(|| ResultReader::new(lineage.clone()).at(self, path, Audience::Person, cut))
+            .then(|| ResultReader::new(whole.clone()).at(self, path, Audience::Person, cut))
             .transpose()?;
         let pointer = match found {
             Some(OutputAt::Folder(outputs)) => self.put_outputs(&outputs)?,
@@ -113,7 +113,7 @@ impl Client {
             None => {
                 let mut writer = TreeWriter::new(self);
                 let mut entries = Vec::new();
-                self.each_result(lineage, Audience::Person, cut, &mut |task, outputs| {
+                self.each_result(whole, Audience::Person, cut, &mut |task, outputs| {
                     let node = Node::Folder(writer.folder(&outputs)?);
                     entries.push(Entry {
                         name: task.to_string().into_bytes(),
@@ -135,13 +135,13 @@ impl Client {
     /// Calls `visit` once for each task that is done.
     pub(super) fn each_result(
         &self,
-        lineage: &Lineage,
+        whole: &WholeJob,
         audience: Audience,
         cut: &mut CutStreams,
         visit: &mut dyn FnMut(u64, Vec<Output>) -> Result<(), ClientError>,
     ) -> Result<(), ClientError> {
-        let done = self.tasks_in(lineage, &|range| range.state == TaskState::Done)?;
-        let mut outputs = self.outputs_in(lineage, &done);
+        let done = self.tasks_in(whole, &|range| range.state == TaskState::Done)?;
+        let mut outputs = self.outputs_in(whole, &done);
         let mut silent = RangeSet::from_iter(done.iter().cloned());
         while let Some((task, files)) = outputs.next_files()? {
             let files = match audience {
