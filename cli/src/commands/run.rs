@@ -4,12 +4,16 @@ use launch::flags::{DevCommand, Tier};
 use launch::{dev, hosts, pool, serve};
 use terminal::failure::Failure;
 
-use super::{
-    access, accounting, change, check, checkpoint, cluster, completion, config, dashboard, debug,
-    df, doctor, drain, events, explain, files, follow, forget, health, invitations, jobs, kv, lock,
-    logs, mount, names, nodes, probe, progress, register, report, retry, ring_change, space,
-    submit, tasks, top,
+use super::admin::{cluster, config, drain, nodes, ring_change};
+use super::completion;
+use super::coordination::{kv, lock, register};
+use super::files::{mount, names, transfer};
+use super::in_task::{checkpoint, progress};
+use super::jobs::{
+    accounting, basic, change, debug, explain, forget, logs, report, retry, submit, tasks, top,
 };
+use super::monitoring::{check, dashboard, df, doctor, events, follow, health, probe, space};
+use super::people::{access, invitations, secret};
 use crate::flags::{AccessCommand, Command, Flags, NodesCommand, Token, VERSION};
 
 /// Runs the command selected on the command line.
@@ -29,9 +33,9 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
     match flags.command {
         Command::Run(flags) => runner::run(&flags),
         Command::Submit(flags) => submit::run(*flags),
-        Command::Wait(flags) => jobs::wait(&flags),
-        Command::Status(flags) => jobs::status(&flags),
-        Command::Jobs(flags) => jobs::list(&flags),
+        Command::Wait(flags) => basic::wait(&flags),
+        Command::Status(flags) => basic::status(&flags),
+        Command::Jobs(flags) => basic::list(&flags),
         Command::Tasks(flags) => tasks::run(&flags),
         Command::Logs(flags) => logs::run(&flags),
         Command::Explain(flags) => explain::run(&flags),
@@ -43,17 +47,17 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Checkpoint(flags) => checkpoint::run(&flags),
         Command::Debug(flags) => debug::run(&flags),
         Command::Progress(flags) => progress::run(&flags),
-        Command::Cancel(flags) => jobs::cancel(&flags),
+        Command::Cancel(flags) => basic::cancel(&flags),
         Command::Hold(flags) => change::hold(&flags),
         Command::Release(flags) => change::release(&flags),
         Command::Priority(flags) => change::priority(&flags),
         Command::Update(flags) => change::update(&flags),
         Command::Retry(flags) => retry::run(&flags),
         Command::Forget(flags) => forget::run(&flags),
-        Command::Put(flags) => files::put(&flags),
-        Command::Get(flags) => files::get(&flags),
-        Command::Results(flags) => files::results(&flags),
-        Command::Cat(flags) => files::cat(&flags),
+        Command::Put(flags) => transfer::put(&flags),
+        Command::Get(flags) => transfer::get(&flags),
+        Command::Results(flags) => transfer::results(&flags),
+        Command::Cat(flags) => transfer::cat(&flags),
         Command::Ls(flags) => names::list(&flags),
         Command::Rm(flags) => names::remove(&flags),
         Command::Mount(flags) => mount::run(&flags),
@@ -97,7 +101,7 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
             Some(AccessCommand::HandOver(flags)) => access::hand_over(flags),
             None => access::list(&flags),
         },
-        Command::Secret(flags) => super::secret::run(&flags),
+        Command::Secret(flags) => secret::run(&flags),
         Command::Token(Token::New(flags)) => access::new_token(&flags),
         Command::Revoke(flags) => access::revoke(&flags),
         Command::Cluster(flags) => cluster::run(&flags, run),
