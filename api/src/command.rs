@@ -3,6 +3,7 @@
 
 mod builder;
 mod input;
+mod methods;
 
 pub use self::builder::Command;
 pub(crate) use self::builder::{Directives, Identity, Program, Role, Start, Tasks};

@@ -63,6 +63,7 @@
 #[doc(hidden)]
 pub mod admin;
 mod asynchronous;
+mod background;
 pub mod blocking;
 mod command;
 mod error;
@@ -80,6 +81,7 @@ pub mod options;
 #[doc(hidden)]
 pub mod remote;
 mod requests;
+mod results;
 #[doc(hidden)]
 pub mod rows;
 mod submission;
@@ -92,20 +94,20 @@ pub use uuid::Uuid;
 
 pub use crate::asynchronous::cluster::Cluster;
 pub use crate::asynchronous::content::Content;
-pub use crate::asynchronous::feed::Feed;
 pub use crate::asynchronous::flow::FlowRun;
 pub use crate::asynchronous::job::Job;
-pub use crate::asynchronous::lock::{Lock, LockMode};
-pub use crate::asynchronous::results::{Log, TaskResult};
+pub use crate::background::feed::Feed;
+pub use crate::background::lock::{Lock, LockMode};
 pub use crate::command::{Command, Input};
 pub use crate::error::{Error, ErrorKind, Result};
 pub use crate::fetch::Layout;
 pub use crate::flows::{FlowFile, FlowRow, FlowStatus, PlannedStep, StepStatus};
 pub use crate::options::{Limits, Settings};
-pub use crate::requests::retry::Retry;
 pub use crate::requests::source::Source;
 pub use crate::requests::transaction::Transaction;
 pub use crate::requests::transfer::{Stored, Transferred, Upload};
+pub use crate::results::{Log, TaskResult};
 pub use crate::submission::CheckedCommand;
+pub use crate::submission::Retry;
 #[doc(hidden)]
 pub use crate::{error::Detail, front_end::FrontEnd, submission::Flow};

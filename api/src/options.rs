@@ -10,11 +10,10 @@ mod arguments;
 mod declarations;
 mod json;
 mod kind;
-mod methods;
 #[cfg(test)]
 mod python;
 mod settings;
 
-pub(crate) use self::declarations::{DECLARATIONS, FILES, ORDER, TASKS};
+pub(crate) use self::declarations::{DECLARATIONS, FILES, ORDER, TASKS, all_methods};
 pub use self::json::checked;
 pub use self::settings::{Limits, Settings};

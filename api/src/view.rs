@@ -19,6 +19,8 @@ pub use self::of_cluster::diagnosis::{Diagnosis, Finding};
 pub use self::of_cluster::events::{Event, EventFilter, Events};
 pub use self::of_cluster::files::{Entry, Name, OutputSize};
 pub use self::of_cluster::health::{Fault, Health, TierHealth};
+#[doc(hidden)]
+pub use self::of_cluster::last_backup::LastBackup;
 pub use self::of_cluster::metrics::Metric;
 pub use self::of_cluster::nodes::Node;
 pub use self::of_cluster::pools::Pool;

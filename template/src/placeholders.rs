@@ -19,6 +19,11 @@ pub fn find(text: &str) -> impl Iterator<Item = (Range<usize>, &str)> {
     })
 }
 
+/// Iterates over all texts in braces, also those of `{}` and `{a,b}`.
+pub fn braces_in(path: &str) -> impl Iterator<Item = &str> {
+    path.split('{').skip(1).filter_map(|opened| Some(opened.split_once('}')?.0))
+}
+
 /// Returns true for a text that looks like a name, perhaps with the ending of a [`Part`].
 #[must_use]
 pub fn looks_like_name(text: &str) -> bool {

@@ -8,15 +8,11 @@ use proto::messages::recovery::{BackupHold, BackupPiece, BackupQuery};
 use proto::name::PAUSED_KEY;
 use proto::time::Duration;
 use proto::wire::WireUuid;
-use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 
 /// The lock that lets backups with files take turns. One could delete packs that another counts on.
 const LOCK: &str = "remuda/backup";
-
-/// The start of the keys of [`LastBackup`]. Only admins may write there.
-const LAST_PREFIX: &str = "setting/last_backup/";
 
 /// How often a backup starts again because its master has failed.
 const RESTARTS: u32 = 5;
@@ -82,27 +78,4 @@ pub fn await_turn(client: &Client, note: &mut dyn FnMut(&str)) -> Result<Lock> {
 pub fn resume_deletion(client: &Client) -> Result<()> {
     let resume = Write { key: PAUSED_KEY.to_vec(), value: None };
     Ok(client.transact(Vec::new(), vec![resume]).map(drop)?)
-}
-
-/// The last whole backup of one kind, as the keyspace records it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LastBackup {
-    /// Seconds since 1970.
-    pub taken_s: u64,
-    pub has_files: bool,
-    pub place: String,
-}
-
-impl LastBackup {
-    /// Returns at most one with files, and one without.
-    pub fn read(client: &Client) -> Result<Vec<LastBackup>> {
-        let keys = client.keys(LAST_PREFIX.as_bytes(), &[], 2)?.items;
-        Ok(keys.iter().filter_map(|key| serde_json::from_slice(&key.value).ok()).collect())
-    }
-
-    pub fn write(&self, client: &Client) -> Result<()> {
-        let key = format!("{LAST_PREFIX}{}", if self.has_files { "files" } else { "state" });
-        let write = Write { key: key.into_bytes(), value: serde_json::to_vec(self).ok() };
-        Ok(client.transact(Vec::new(), vec![write]).map(drop)?)
-    }
 }

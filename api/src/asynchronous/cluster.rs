@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use crate::asynchronous::background::unblock;
 use crate::asynchronous::content::Content;
-use crate::asynchronous::feed::Feed;
 use crate::asynchronous::flow::FlowRun;
 use crate::asynchronous::job::Job;
-use crate::asynchronous::lock::{Lock, LockMode};
-use crate::asynchronous::results::TaskResult;
+use crate::background::feed::Feed;
+use crate::background::lock::{Lock, LockMode};
+use crate::background::threads::unblock;
 use crate::blocking;
 use crate::command::Command;
 use crate::error::Result;
@@ -20,6 +19,7 @@ use crate::flows::{FlowFile, PlannedStep};
 use crate::requests::source::Source;
 use crate::requests::transaction::Transaction;
 use crate::requests::transfer::{Stored, Transferred, Upload};
+use crate::results::TaskResult;
 use crate::submission::CheckedCommand;
 use crate::view::{
     AccessKey, CheckOptions, DataCheck, Diagnosis, Entry, EventFilter, Events, Health, JobFilter,

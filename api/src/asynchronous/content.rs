@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use uuid::Uuid;
 
-use crate::asynchronous::background::unblock;
+use crate::background::threads::unblock;
 use crate::blocking;
 use crate::error::Result;
 

@@ -1,7 +1,7 @@
 //! Flows, for async code.
 
-use super::background::unblock;
 use super::job::Job;
+use crate::background::threads::unblock;
 use crate::error::{ErrorKind, Result};
 use crate::flows::{self, FlowStatus};
 

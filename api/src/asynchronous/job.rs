@@ -6,14 +6,14 @@ use std::time::Duration;
 use client::Notes;
 use uuid::Uuid;
 
-use crate::asynchronous::background::unblock;
-use crate::asynchronous::feed::Feed;
-use crate::asynchronous::results::{Log, TaskResult};
+use crate::background::feed::Feed;
+use crate::background::threads::unblock;
 use crate::blocking::{self, Look};
 use crate::error::Result;
 use crate::fetch::Layout;
-use crate::requests::retry::Retry;
 use crate::requests::source::Source;
+use crate::results::{Log, TaskResult};
+use crate::submission::Retry;
 use crate::view::{
     Accounting, Description, Explanation, FailureGroup, FlowJob, FoundTask, JobStatus, OutputSize,
     RunningTasks, Stream, TableFormat, Tail, Task, TaskMap, TaskRun, TaskState, TaskUsage,

@@ -8,8 +8,8 @@ use client::{Client, ClientError};
 use node::keys::{Credentials, KeyPair};
 use proto::ids::JobId;
 
-use crate::asynchronous::background::SlowDrop;
-use crate::asynchronous::endings::{Ending, Endings};
+use crate::background::endings::{Ending, Endings};
+use crate::background::threads::SlowDrop;
 use crate::error::{Error, Result};
 
 /// A connection to a cluster; the twin of [`crate::Cluster`]. Clones share it.

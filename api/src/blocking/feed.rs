@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::asynchronous::background::block_on;
+use crate::background::threads::block_on;
 use crate::error::Result;
 
 /// Items that arrive over time; the twin of [`crate::Feed`]. An error is the last item.

@@ -11,10 +11,10 @@ use proto::time::Duration;
 use super::cluster::Cluster;
 use super::feed::Feed;
 use super::job::Job;
-use crate::asynchronous::feed::Outlet;
-use crate::asynchronous::results::{Log, TaskResult};
+use crate::background::feed::Outlet;
 use crate::command::Command;
 use crate::error::Result;
+use crate::results::{Log, TaskResult};
 use crate::view::{Cause, Entry, Outcomes, Rows, TaskState};
 
 /// The longest wait for results before a reader checks that it is wanted, and not stuck.

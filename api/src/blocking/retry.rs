@@ -9,7 +9,7 @@ use super::job::Job;
 use super::last_writes::await_cancelled;
 use crate::error::{Error, Result};
 use crate::front_end::FrontEnd;
-use crate::requests::retry::Retry;
+use crate::submission::Retry;
 
 /// The longest wait for another retry of the same job. The lock of one that has died expires sooner.
 const TURN_WAIT: Duration = Duration::from_secs(30);

@@ -8,7 +8,7 @@ use proto::ids::{LogIndex, NodeId};
 use uuid::Uuid;
 
 use super::cluster::Cluster;
-use crate::asynchronous::lock::{Lock, LockMode};
+use crate::background::lock::{Lock, LockMode};
 use crate::error::{Error, Result};
 use crate::requests::transaction::Transaction;
 use crate::view::{Register, Value};

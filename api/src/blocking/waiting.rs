@@ -11,8 +11,8 @@ use proto::ids::JobId;
 use proto::status::{Cause, JobState, TaskState};
 
 use super::job::Job;
-use crate::asynchronous::background::{block_on, elapsed};
-use crate::asynchronous::endings::Ending;
+use crate::background::endings::Ending;
+use crate::background::threads::{block_on, elapsed};
 use crate::error::{Error, ErrorKind, Result};
 use crate::view::{self, FailedWorkers, JobStatus, Outcomes, failure_text};
 

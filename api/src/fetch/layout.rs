@@ -11,11 +11,11 @@ use proto::description::{Options, PATH_BYTES, RESULT_OUTPUT};
 use proto::segment::Output;
 use proto::status::OutputKind;
 use template::PlaceholderValues;
+use template::placeholders::braces_in;
 
 use super::writer::Claims;
 use crate::error::{Error, Result};
 use crate::rows::{Columns, has_file_columns};
-use crate::submission::{braces_in, used_columns};
 
 const CHOOSE_ONE: &str = "choose one with OUTPUT=PATH, or take all with a path that ends with /";
 
@@ -353,8 +353,7 @@ impl<'a> Placeholders<'a> {
             && !header.iter().any(|name| name.eq_ignore_ascii_case("dir"));
         let mut options = Options::default();
         options.quotes_values = true;
-        options.columns =
-            tasks.header().map(|it| used_columns(&Columns::of(it), &names)).transpose()?;
+        options.columns = tasks.header().map(|it| Columns::of(it).used(&names)).transpose()?;
         let current_folder = std::env::current_dir().unwrap_or_default();
         let places = Placeholders { tasks, options, has_dir, current_folder };
         let values = places.values(0, tasks.origins.first().map_or(0, |range| range.start)).values;

@@ -98,7 +98,7 @@ macro_rules! declare {
                 $scope, concat!($($comment,)+ "." $(, " Default: ", $default, ".")?), $key, $method $(, $value)?
             })+)+};
         }
-        pub(super) use all_methods;
+        pub(crate) use all_methods;
     };
 }
 

@@ -1,6 +1,5 @@
 //! What callers pass to both interfaces, apart from commands.
 
-pub(crate) mod retry;
 pub(crate) mod source;
 pub(crate) mod transaction;
 pub(crate) mod transfer;

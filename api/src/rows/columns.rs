@@ -1,7 +1,8 @@
 //! Finds the columns that placeholders name.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
+use proto::mirror::PARTIAL_FOLDERS_COLUMN;
 use template::{Part, command, placeholders};
 
 use crate::error::{Error, Result};
@@ -63,6 +64,23 @@ impl<'a> Columns<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the position of each column that these placeholders use, with their spelling of its name.
+    pub(crate) fn used(&self, placeholders: &BTreeSet<&str>) -> Result<Vec<(u32, String)>> {
+        let mut used = BTreeSet::new();
+        // The worker itself reads the first, and knows a job of items by the second.
+        for placeholder in placeholders.iter().chain(&[PARTIAL_FOLDERS_COLUMN, ""]) {
+            let Some((name, positions)) = self.find(placeholder)? else { continue };
+            if BUILT_IN.contains(&name) {
+                let text = format!(
+                    "a column of the table is named {name}, but {{{name}}} has a meaning of its own"
+                );
+                return Err(Error::invalid(text).with_hint("rename the column"));
+            }
+            used.extend(positions.into_iter().map(|position| (position, name.to_owned())));
+        }
+        Ok(used.into_iter().collect())
     }
 }
 

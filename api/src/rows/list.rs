@@ -2,6 +2,8 @@
 //!
 //! A file that needs no conversion is stored as it is, without loading it into memory.
 use std::io::{self, BufRead, BufReader, Read, Seek};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use client::{LineIndex, TaskList};
 use node::text;
@@ -9,7 +11,25 @@ use node::text::BYTE_ORDER_MARK;
 
 use super::{CONVERTED_BYTES, RowSource, open_list};
 use crate::error::{Error, Result};
-use crate::submission::PlannedLines;
+
+#[derive(Clone, Debug)]
+pub(crate) enum PlannedLines {
+    /// A file that needs no conversion. It is stored without loading it into memory.
+    Local {
+        path: PathBuf,
+        index: Arc<LineIndex>,
+    },
+    Memory(Arc<TaskList>),
+}
+
+impl PlannedLines {
+    pub(crate) fn index(&self) -> &LineIndex {
+        match self {
+            PlannedLines::Local { index, .. } => index,
+            PlannedLines::Memory(list) => &list.index,
+        }
+    }
+}
 
 /// Returns the lines, and notes on likely mistakes in them.
 pub(crate) fn read(source: RowSource) -> Result<(PlannedLines, Vec<String>)> {

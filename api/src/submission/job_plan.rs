@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use client::named_files::{NamedFiles, local_start, path_of, script_at, start_of};
-use client::{FolderOptions, InputFrom, JobTasks, LineIndex, Links, ReuseBy, TaskList};
+use client::{FolderOptions, InputFrom, JobTasks, Links, ReuseBy, TaskList};
 use proto::description::{
     IN_START_FOLDER, Input, InputSource, JobDescription, Labels, Lines, Noop, Options, Program,
     Runtime, Start,
@@ -13,6 +13,7 @@ use proto::ids::FileId;
 
 use super::inputs::{JobInput, Origin};
 use crate::error::{Error, Result};
+use crate::rows::list::PlannedLines;
 
 /// It stands for a file that is not stored yet. The checks measure the description, and no UUID has a longer encoding.
 const ANY_FILE: FileId = FileId(u128::MAX);
@@ -54,25 +55,6 @@ pub(crate) enum ProgramFrom {
     Local(PathBuf),
     /// A script that begins with `#!`.
     Script(Vec<u8>),
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum PlannedLines {
-    /// A file that needs no conversion. It is stored without loading it into memory.
-    Local {
-        path: PathBuf,
-        index: Arc<LineIndex>,
-    },
-    Memory(Arc<TaskList>),
-}
-
-impl PlannedLines {
-    pub(crate) fn index(&self) -> &LineIndex {
-        match self {
-            PlannedLines::Local { index, .. } => index,
-            PlannedLines::Memory(list) => &list.index,
-        }
-    }
 }
 
 impl Work {

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use client::{Code, Notes};
 use proto::description::{JobDescription, Options};
-use proto::mirror::PARTIAL_FOLDERS_COLUMN;
 use template::command::{self, probe_row};
-use template::placeholders::{looks_like_name, names};
+use template::placeholders::{braces_in, looks_like_name, names};
 use template::{Part, PlaceholderValues, Slot};
 
 use crate::error::{Error, Result};
@@ -138,7 +137,7 @@ pub(super) fn resolve(
     }
     let used = BTreeSet::from_iter(slots.iter().map(|slot| slot.name.as_str()).chain(in_paths()));
     if offer.header.is_some() {
-        options.columns = Some(used_columns(&known.columns, &used)?);
+        options.columns = Some(known.columns.used(&used)?);
     }
     options.fills_inputs |=
         slots.iter().any(|slot| slot.is_known && slot.name.starts_with("input:"));
@@ -146,31 +145,6 @@ pub(super) fn resolve(
         job.outputs.iter().flat_map(|it| braces_in(it)).any(|name| known.is_known(name));
     options.quotes_values = !offer.is_prefilled && needs_format_6(&words, &paths, options, &known);
     Ok(unfilled(job, &known, &slots))
-}
-
-/// Iterates over all texts in braces, also those of `{}` and `{a,b}`.
-pub(crate) fn braces_in(path: &str) -> impl Iterator<Item = &str> {
-    path.split('{').skip(1).filter_map(|opened| Some(opened.split_once('}')?.0))
-}
-
-/// Returns the position of each column that these placeholders use, with their spelling of its name.
-pub(crate) fn used_columns(
-    columns: &Columns<'_>,
-    placeholders: &BTreeSet<&str>,
-) -> Result<Vec<(u32, String)>> {
-    let mut used = BTreeSet::new();
-    // The worker itself reads the first, and knows a job of items by the second.
-    for placeholder in placeholders.iter().chain(&[PARTIAL_FOLDERS_COLUMN, ""]) {
-        let Some((name, positions)) = columns.find(placeholder)? else { continue };
-        if ["index", "line", "task"].contains(&name) {
-            let text = format!(
-                "a column of the table is named {name}, but {{{name}}} has a meaning of its own"
-            );
-            return Err(Error::invalid(text).with_hint("rename the column"));
-        }
-        used.extend(positions.into_iter().map(|position| (position, name.to_owned())));
-    }
-    Ok(used.into_iter().collect())
 }
 
 /// Returns true if the filling of format 5, which only substitutes, could give a task something else.

@@ -19,7 +19,7 @@ use proto::limits::TASKS_PER_JOB;
 
 use super::dependencies::{Dependencies, ReadResults};
 use super::inputs::{JobInput, Origin};
-use super::job_plan::{JobPlan, PlannedLines, ProgramFrom, Work};
+use super::job_plan::{JobPlan, ProgramFrom, Work};
 use super::old_outputs;
 use super::placeholders::{self, Offer};
 use super::program::{check_program, check_work};
@@ -31,6 +31,7 @@ use crate::error::{Error, Result};
 use crate::fetch::Layout;
 use crate::front_end::FrontEnd;
 use crate::remote::Import;
+use crate::rows::list::PlannedLines;
 use crate::rows::{list, read_table, search_path, wanted_names};
 
 /// The maximum encoded size of the options in bytes. They are sent inline, with the name, the owner

@@ -7,8 +7,9 @@ use proto::ids::JobId;
 use proto::name::Pointer;
 
 use super::inputs::{JobInput, Origin};
-use super::job_plan::{JobPlan, PlannedLines, ProgramFrom, Work};
+use super::job_plan::{JobPlan, ProgramFrom, Work};
 use crate::error::Result;
+use crate::rows::list::PlannedLines;
 
 /// The sizes of the local parts of a job. The cluster may have some of their blocks already.
 #[derive(Debug)]

@@ -8,8 +8,9 @@ use master::backup_file::Backup;
 use node::clock::time_of_day;
 use proto::ids::LogIndex;
 use proto::keepers::Keepers;
-use remuda::admin::backup::{LastBackup, await_turn, fetch_state, with_hold};
+use remuda::admin::backup::{await_turn, fetch_state, with_hold};
 use remuda::remote::error::{Error, Result};
+use remuda::view::LastBackup;
 
 use super::archive::Archive;
 use super::dated::{Catalogue, Content, Dated};

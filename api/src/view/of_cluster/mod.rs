@@ -6,6 +6,7 @@ pub(crate) mod diagnosis;
 pub(crate) mod events;
 pub(crate) mod files;
 pub(crate) mod health;
+pub(super) mod last_backup;
 pub(crate) mod losses;
 pub(crate) mod metrics;
 pub(crate) mod nodes;

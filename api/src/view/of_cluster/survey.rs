@@ -9,9 +9,9 @@ use proto::ids::NodeId;
 use proto::messages::loss::LossState;
 use proto::status::Role;
 
+use super::last_backup::LastBackup;
 use super::ring;
 use super::status::Published;
-use crate::admin::backup::LastBackup;
 use crate::blocking::Cluster;
 use crate::error::Result;
 

@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
-use crate::asynchronous::feed::Outlet;
+use crate::background::feed::Outlet;
 use crate::blocking::{Cluster, Feed};
 use crate::error::{Error, Result};
 use crate::view::words::{AlertLevel, Tier};

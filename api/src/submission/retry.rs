@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
+use super::job_plan::ProgramFrom;
+use super::repair::Repair;
 use crate::error::Result;
 use crate::front_end::{FrontEnd, local_file};
 use crate::options::Limits;
-use crate::submission::{ProgramFrom, Repair};
 use crate::view::{Cause, TaskState};
 
 /// The tasks that [`Job::retry`](crate::Job::retry) runs again, and the settings that it changes.

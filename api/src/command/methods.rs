@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::declarations::all_methods;
-use super::settings::Limits;
-use crate::command::Command;
+use super::builder::Command;
+use crate::options::{Limits, all_methods};
 
 macro_rules! methods {
     ($scope:ident, $comment:expr, $key:ident, $method:ident) => {};

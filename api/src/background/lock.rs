@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use client::{Client, LockStatus};
 
-use crate::asynchronous::background::SlowDrop;
+use crate::background::threads::SlowDrop;
 use crate::error::{Error, ErrorKind, Result};
 
 /// The ways to hold a lock.
