@@ -6,56 +6,45 @@
 
 use std::path::Path;
 
+use figment::value::Dict;
 use serde::de::DeserializeOwned;
 
+use super::ConfigError;
+use super::layers::Layers;
 use super::origin::Origin;
-use super::read::{Entry, Reader, Setting, Table};
-use super::{ConfigError, read};
 
 /// Returns all errors in a tier's configuration file; `T` is a struct of tables. The errors are in
 /// line order, with missing keys last.
 #[must_use]
 pub fn check<T: DeserializeOwned>(path: &Path) -> Vec<ConfigError> {
-    let tables = read::fields_of::<T>().iter();
-    check_into::<T>(path, tables.map(|table| ((*table).to_owned(), Entry::table())).collect())
+    check_into::<T>(path, Layers::with_tables_of::<T>())
 }
 
 /// Returns all errors in a file that has only top-level keys.
 #[must_use]
 pub fn check_flat<T: DeserializeOwned>(path: &Path) -> Vec<ConfigError> {
-    check_into::<T>(path, Table::new())
+    check_into::<T>(path, Layers::default())
 }
 
-fn check_into<T: DeserializeOwned>(path: &Path, mut settings: Table) -> Vec<ConfigError> {
-    if let Err((first, rest)) = read::file(path, &mut settings) {
-        let mut found: Vec<ConfigError> = std::iter::once(first).chain(rest).collect();
+fn check_into<T: DeserializeOwned>(path: &Path, mut layers: Layers) -> Vec<ConfigError> {
+    if let Err(mut found) = layers.add_file(path) {
         found.sort_by_key(line_of);
         return found;
     }
     let mut found = Vec::new();
     // The loop terminates because each iteration removes a value or inserts a missing one.
-    while let Err(error) = read_once::<T>(&mut settings, path) {
-        let goes_on = match &error {
-            ConfigError::Value { origin: Origin::File { .. }, key, .. } => {
-                let parts: Vec<&str> = key.split('.').collect();
-                read::remove(&mut settings, &parts).is_some()
-            }
+    while let Err(error) = layers.extract::<T>() {
+        match &error {
+            ConfigError::Value { origin: Origin::File { .. }, key, .. } => layers.remove(key),
             ConfigError::Missing { key, .. } => {
-                let parts: Vec<&str> = key.split('.').collect();
-                let entry = match parts.as_slice() {
-                    [_] => Entry::table(),
-                    _ => Entry { setting: Setting::Text("any".into()), origin: Origin::Default },
-                };
-                read::set(&mut settings, &parts, entry).is_ok()
+                let value = if key.contains('.') { "any".into() } else { Dict::new().into() };
+                layers.set(key, value, Origin::Default);
             }
             // The inserted placeholder is not valid for this key.
             _ => break,
-        };
+        }
         if !follows(&error, &found) {
             found.push(error);
-        }
-        if !goes_on {
-            break;
         }
     }
     found.sort_by_key(line_of);
@@ -69,16 +58,6 @@ fn line_of(error: &ConfigError) -> usize {
         | ConfigError::Syntax { line, .. } => *line,
         _ => usize::MAX,
     }
-}
-
-/// Deserializes the tree and leaves it unchanged.
-fn read_once<T: DeserializeOwned>(settings: &mut Table, path: &Path) -> Result<(), ConfigError> {
-    let root = Entry { setting: Setting::Table(std::mem::take(settings)), origin: Origin::Default };
-    let read = T::deserialize(Reader::root(&root)).map_err(|wrong| wrong.finish(Some(path)));
-    if let Setting::Table(table) = root.setting {
-        *settings = table;
-    }
-    read.map(drop)
 }
 
 /// Returns true if a value is missing only because the check removed it or its table.

@@ -7,9 +7,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::ConfigError;
+use super::layers::Layers;
 use super::origin::{Origin, PREFIX, join};
-use super::read;
-use super::read::{Entry, Setting, Table};
 
 /// A value given on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +17,7 @@ pub struct Override {
     pub flag: String,
     /// The full key that the flag sets, such as `worker.slots`.
     pub key: String,
-    /// The value as text. Commas separate list elements.
+    /// The value as text.
     pub value: String,
 }
 
@@ -43,33 +42,20 @@ pub fn load<T: DeserializeOwned>(
     environment: &[(String, String)],
     overrides: &[Override],
 ) -> Result<Loaded<T>, ConfigError> {
-    let mut settings = Table::new();
-    for &table in read::fields_of::<T>() {
-        settings.insert(table.to_owned(), Entry::table());
-    }
+    let mut layers = Layers::with_tables_of::<T>();
     if let Some(path) = file {
         // One error is enough at startup; `check` reports all of them.
-        read::file(path, &mut settings).map_err(|(first, _)| first)?;
+        layers.add_file(path).map_err(|mut errors| errors.swap_remove(0))?;
     }
     for (variable, value) in environment {
-        let Some((table, key)) = table_and_key(variable, &settings) else {
-            continue;
-        };
-        let origin = Origin::Environment { variable: variable.clone() };
-        let entry = Entry { setting: Setting::Text(value.clone()), origin };
-        read::set(&mut settings, &[&table, &key], entry)?;
+        if let Some(key) = key_of(variable, &layers) {
+            layers.add_text(&key, value, Origin::Environment { variable: variable.clone() });
+        }
     }
     for Override { flag, key, value } in overrides {
-        let origin = Origin::Flag { flag: flag.clone() };
-        let entry = Entry { setting: Setting::Text(value.clone()), origin };
-        let path: Vec<&str> = key.split('.').collect();
-        read::set(&mut settings, &path, entry)?;
+        layers.add_text(key, value, Origin::Flag { flag: flag.clone() });
     }
-    let mut origins = BTreeMap::new();
-    read::origins(&settings, "", &mut origins);
-    let root = Entry { setting: Setting::Table(settings), origin: Origin::Default };
-    let settings = T::deserialize(read::Reader::root(&root)).map_err(|wrong| wrong.finish(file))?;
-    Ok(Loaded { settings, origins })
+    Ok(Loaded { settings: layers.extract()?, origins: layers.origins().collect() })
 }
 
 /// Returns this process's `REMUDA_` environment variables, sorted. Invalid UTF-8 becomes the
@@ -85,13 +71,12 @@ pub fn environment() -> Vec<(String, String)> {
     ours
 }
 
-/// Splits `REMUDA_WORKER_SLOTS` into table `worker` and key `slots`, if that table exists.
-fn table_and_key(variable: &str, settings: &Table) -> Option<(String, String)> {
-    let rest = variable.strip_prefix(PREFIX)?;
+/// Turns `REMUDA_WORKER_SLOTS` into `worker.slots`, if that table exists.
+fn key_of(variable: &str, layers: &Layers) -> Option<String> {
+    let rest = variable.strip_prefix(PREFIX)?.to_ascii_lowercase();
     let (table, key) = rest.split_once('_')?;
-    let table = table.to_ascii_lowercase();
-    let is_setting = settings.contains_key(&table) && !names_service(variable);
-    is_setting.then(|| (table, key.to_ascii_lowercase()))
+    let is_setting = layers.has_table(table) && !names_service(variable);
+    is_setting.then(|| join(table, key))
 }
 
 /// Returns true for the variables with which Kubernetes announces a service such as `remuda-master`

@@ -6,16 +6,16 @@
 //! flag. Invalid settings are never ignored: the error gives the origin, the key and the allowed
 //! values.
 //!
-//! `read` merges the layers and feeds them to serde. `error`
+//! `layers` merges the values and feeds them to serde. `error`
 //! words the messages, with suggestions from `nearest`. `check` lists all errors of a file.
 
 mod check;
 mod error;
+mod layers;
 mod load;
 mod nearest;
 mod node_config;
 mod origin;
-mod read;
 #[cfg(test)]
 mod tests;
 

@@ -149,7 +149,20 @@ fn address_or_none<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
 }
 
 fn addresses<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
-    Vec::<String>::deserialize(deserializer)?.into_iter().map(checked).collect()
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "must be a list of addresses")]
+    enum Given {
+        List(Vec<String>),
+        /// As a variable or a flag has it.
+        WithCommas(String),
+    }
+    match Given::deserialize(deserializer)? {
+        Given::List(list) => list.into_iter().map(checked).collect(),
+        Given::WithCommas(text) => {
+            let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+            parts.map(|part| checked(part.to_owned())).collect()
+        }
+    }
 }
 
 fn name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
