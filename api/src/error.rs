@@ -11,6 +11,7 @@ use client::logic::transfer::TransferError;
 use node::log::chain;
 use proto::description::Invalid;
 use proto::name::NameError;
+use proto::sentence::Sentence;
 use proto::status::ErrorCode;
 
 /// The result of an operation of this crate.
@@ -23,12 +24,11 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Error {
     kind: ErrorKind,
-    text: String,
-    hint: Option<String>,
+    text: Sentence,
+    /// Boxed, so that results stay small.
+    hint: Option<Box<Sentence>>,
     option: Option<&'static str>,
     detail: Option<Detail>,
-    /// True if the text must keep its flags as they are.
-    is_verbatim: bool,
 }
 
 /// A finer reason than the kind, by which Python chooses its exception.
@@ -76,7 +76,7 @@ impl Error {
     /// Returns the way out, if there is one. It may name a command of the command line.
     #[must_use]
     pub fn hint(&self) -> Option<&str> {
-        self.hint.as_deref()
+        self.hint.as_ref().map(|hint| &*hint.text)
     }
 
     /// Returns the option whose value is wrong, as HTTP and Python spell it, if it is a single one.
@@ -91,25 +91,15 @@ impl Error {
         self.detail
     }
 
-    /// Changes the message and the hint, unless they must stay as they are.
-    pub(crate) fn reworded(self, new: impl Fn(&str) -> String) -> Error {
-        if self.is_verbatim {
-            return self;
-        }
-        let text = new(&self.text);
-        let hint = self.hint.map(|it| new(&it));
-        Error { text, hint, is_verbatim: true, ..self }
+    /// Gives the options in the message and the hint their final names.
+    pub(crate) fn worded(self, word: impl Fn(&Sentence) -> String) -> Error {
+        let text = word(&self.text).into();
+        let hint = self.hint.as_ref().map(|hint| Box::new(word(hint).into()));
+        Error { text, hint, ..self }
     }
 
-    pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Error {
-        Error {
-            kind,
-            text: text.into(),
-            hint: None,
-            option: None,
-            detail: None,
-            is_verbatim: false,
-        }
+    pub(crate) fn new(kind: ErrorKind, text: impl Into<Sentence>) -> Error {
+        Error { kind, text: text.into(), hint: None, option: None, detail: None }
     }
 
     pub(crate) fn about(self, option: &'static str) -> Error {
@@ -118,21 +108,25 @@ impl Error {
 
     /// Marks an error about flags that the reader has written, as in a script.
     pub(crate) fn verbatim(self) -> Error {
-        Error { is_verbatim: true, ..self }
+        self.worded(Sentence::to_string)
     }
 
     /// Puts the place of the error before its message, unless that is empty.
     pub(crate) fn within(self, place: &str) -> Error {
-        let text = if place.is_empty() { self.text } else { format!("{place}: {}", self.text) };
+        let text = if place.is_empty() {
+            self.text
+        } else {
+            Sentence::from(format!("{place}: ")) + self.text
+        };
         Error { text, ..self }
     }
 
     #[doc(hidden)]
-    pub fn invalid(text: impl Into<String>) -> Error {
+    pub fn invalid(text: impl Into<Sentence>) -> Error {
         Error::new(ErrorKind::Invalid, text)
     }
 
-    pub(crate) fn failed(text: impl Into<String>) -> Error {
+    pub(crate) fn failed(text: impl Into<Sentence>) -> Error {
         Error::new(ErrorKind::Other, text)
     }
 
@@ -159,8 +153,8 @@ impl Error {
         if is_open { self.with_hint(hint) } else { self }
     }
 
-    pub(crate) fn with_hint(self, hint: impl Into<String>) -> Error {
-        Error { hint: Some(hint.into()), ..self }
+    pub(crate) fn with_hint(self, hint: impl Into<Sentence>) -> Error {
+        Error { hint: Some(Box::new(hint.into())), ..self }
     }
 }
 
@@ -295,7 +289,10 @@ impl From<FindError> for Error {
 #[doc(hidden)]
 impl From<Invalid> for Error {
     fn from(invalid: Invalid) -> Error {
-        Error { hint: invalid.hint().map(String::from), ..Error::invalid(invalid.to_string()) }
+        Error {
+            hint: invalid.hint().map(|hint| Box::new(hint.into())),
+            ..Error::invalid(invalid.sentence().clone())
+        }
     }
 }
 

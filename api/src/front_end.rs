@@ -1,5 +1,7 @@
 //! The four ways to use the library, and how each spells an option.
 
+use proto::sentence::Sentence;
+
 use crate::error::Error;
 use crate::options::DECLARATIONS;
 
@@ -43,25 +45,10 @@ const OTHERS: [[&str; 3]; 21] = [
 ];
 
 impl FrontEnd {
-    /// Returns a message for this reader. Messages name options as flags, because masters and tasks
-    /// write some of them. Quoted text and whole commands stay as they are.
+    /// Returns a sentence with this reader's names for its options.
     #[must_use]
-    pub fn spell(self, message: &str) -> String {
-        let mut is_quoted = false;
-        let mut is_command = false;
-        let mut spelled = String::new();
-        for word in message.split_inclusive([' ', '(', '\n']) {
-            let rest = if !is_quoted && !is_command { word.strip_prefix("--") } else { None };
-            let own = rest.and_then(|rest| {
-                let after =
-                    rest.trim_start_matches(|it: char| it.is_ascii_lowercase() || it == '-');
-                Some(format!("`{}`{after}", self.option(rest.strip_suffix(after)?)?))
-            });
-            spelled += own.as_deref().unwrap_or(word);
-            is_quoted ^= word.matches(['"', '`']).count() % 2 == 1;
-            is_command = word == "remuda " || is_command && !word.contains([';', '\n']);
-        }
-        spelled
+    pub fn spell(self, sentence: &Sentence) -> String {
+        sentence.spelled(|flag| Some(format!("`{}`", self.option(flag)?)))
     }
 
     fn option(self, flag: &str) -> Option<String> {
@@ -81,7 +68,7 @@ impl Error {
     #[doc(hidden)]
     #[must_use]
     pub fn spelled(self, reader: FrontEnd) -> Error {
-        self.reworded(|text| reader.spell(text))
+        self.worded(|text| reader.spell(text))
     }
 }
 
@@ -101,12 +88,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_options_are_respelled() {
-        let rest = r#"; "a --mem" x--mem --sparse; remuda retry j --mem 4G; "#;
-        let message = format!("raise --mem (--output, or --in-place){rest}--hold");
-        assert_eq!(FrontEnd::Flags.spell(&message), message);
-        let python = format!("raise `mem` (`outputs`, or `in_place`){rest}`hold`");
-        assert_eq!(FrontEnd::Python.spell(&message), python);
-        assert_eq!(FrontEnd::Rust.spell("raise --mem"), "raise `memory`");
+    fn each_reader_has_its_own_names() {
+        let sentence = proto::sentence!([mem, output, in_place], "{mem} {output} {in_place}");
+        assert_eq!(FrontEnd::Flags.spell(&sentence), "--mem --output --in-place");
+        assert_eq!(FrontEnd::Python.spell(&sentence), "`mem` `outputs` `in_place`");
+        assert_eq!(FrontEnd::Rust.spell(&sentence), "`memory` `output` `in_place`");
     }
 }

@@ -90,6 +90,8 @@ pub mod view;
 #[doc(hidden)]
 pub use client::Code;
 pub use client::{NoteKind, Notes};
+#[doc(hidden)]
+pub use proto::sentence::Sentence;
 pub use uuid::Uuid;
 
 pub use crate::asynchronous::cluster::Cluster;

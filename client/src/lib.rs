@@ -87,7 +87,7 @@ pub use crate::jobs::line_index::LineIndex;
 pub use crate::jobs::live::{
     Activities, Attempt, FollowEvent, JobLogs, TaskEnded, TaskFollow, WorkerPlace, Workers,
 };
-pub use crate::jobs::retry::{EARLIER_FILES, Retried, RetryDraft};
+pub use crate::jobs::retry::{Retried, RetryDraft, note_of_earlier_files};
 pub use crate::jobs::submission::{InputFrom, new_job_id, of_pointer};
 pub use crate::jobs::task_list::{JobTasks, TaskList};
 pub use crate::jobs::watch::{Interest, JobRetention, JobUpdate, Watch};

@@ -4,6 +4,10 @@ mod catalogue;
 mod kind;
 mod stored;
 
+use std::ops::Range;
+
+use proto::sentence::Sentence;
+
 pub use self::catalogue::{CATALOGUE, CatalogueEntry, Code, RunReason};
 pub use self::kind::NoteKind;
 pub use self::stored::write_notice;
@@ -15,6 +19,8 @@ pub struct Notes {
     kinds: Vec<NoteKind>,
     codes: Vec<Code>,
     texts: Vec<String>,
+    /// The places of the options in each text.
+    flags: Vec<Vec<Range<usize>>>,
 }
 
 impl Notes {
@@ -28,13 +34,20 @@ impl Notes {
         self.kinds.extend_from_slice(&other.kinds);
         self.codes.extend_from_slice(&other.codes);
         self.texts.extend_from_slice(&other.texts);
+        self.flags.extend_from_slice(&other.flags);
     }
 
     /// Replaces each text.
-    pub fn reword(&mut self, new: impl Fn(&str) -> String) {
-        for text in &mut self.texts {
-            *text = new(text);
-        }
+    #[doc(hidden)]
+    pub fn reword(&mut self, new: impl Fn(Sentence) -> Sentence) {
+        let sentences = Vec::from_iter(self.sentences().map(new));
+        (self.texts, self.flags) = sentences.into_iter().map(|it| (it.text, it.flags)).unzip();
+    }
+
+    #[doc(hidden)]
+    pub fn sentences(&self) -> impl Iterator<Item = Sentence> {
+        let pairs = self.texts.iter().cloned().zip(self.flags.iter().cloned());
+        pairs.map(|(text, flags)| Sentence { text, flags })
     }
 
     /// Returns the texts alone.
@@ -51,13 +64,21 @@ impl Notes {
 
 impl Notes {
     /// Adds notes of one code.
-    pub fn push(&mut self, code: Code, texts: impl IntoIterator<Item = String>) {
+    pub fn push(&mut self, code: Code, texts: impl IntoIterator<Item: Into<Sentence>>) {
         self.push_as(code.kind(), code, texts);
     }
 
     /// Works like [`Notes::push`], where a release has given such notes another kind.
-    pub fn push_as(&mut self, kind: NoteKind, code: Code, texts: impl IntoIterator<Item = String>) {
-        self.texts.extend(texts);
+    pub fn push_as(
+        &mut self,
+        kind: NoteKind,
+        code: Code,
+        texts: impl IntoIterator<Item: Into<Sentence>>,
+    ) {
+        for Sentence { text, flags } in texts.into_iter().map(Into::into) {
+            self.texts.push(text);
+            self.flags.push(flags);
+        }
         self.kinds.resize(self.texts.len(), kind);
         self.codes.resize(self.texts.len(), code);
     }

@@ -31,6 +31,7 @@ pub mod register;
 pub mod ring;
 pub mod secret;
 pub mod segment;
+pub mod sentence;
 pub mod status;
 pub mod time;
 pub mod tree;

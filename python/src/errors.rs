@@ -46,8 +46,7 @@ pub(crate) fn tell(py: Python<'_>, kind: NoteKind, code: Code, text: &str) -> Py
 pub(crate) type PythonNote = (&'static str, &'static str, String);
 
 pub(crate) fn python_notes(notes: &Notes) -> Vec<PythonNote> {
-    let with_codes = notes.iter().zip(notes.code_names());
-    with_codes
-        .map(|((kind, text), code)| (kind.name(), code, FrontEnd::Python.spell(text)))
-        .collect()
+    let kinds = notes.iter().map(|(kind, _)| kind.name());
+    let all = kinds.zip(notes.code_names()).zip(notes.sentences());
+    all.map(|((kind, code), text)| (kind, code, FrontEnd::Python.spell(&text))).collect()
 }

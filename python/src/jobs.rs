@@ -129,7 +129,7 @@ impl Jobs {
             description.retry = Some(Retry { job: id(&other)?, tasks });
         }
         let valid = description.validate().and_then(|()| options.validate(&description));
-        valid.map_err(|error| PyValueError::new_err(FrontEnd::Python.spell(&error.to_string())))?;
+        valid.map_err(|error| PyValueError::new_err(FrontEnd::Python.spell(error.sentence())))?;
         let job_id = id(&job.id)?;
         let continued = job.continues.as_deref().map(id).transpose()?;
         self.0.run(py, move |client| {

@@ -273,7 +273,7 @@ impl Library {
             cluster.fetch(&Source::parse(source)?, Some(&to), progress, &mut |code, text| {
                 // A script may well want only what the tasks have printed.
                 if code != Code::NoFiles {
-                    watcher.borrow_mut().note(code, text);
+                    watcher.borrow_mut().note(code, text.into());
                 }
             })
         })

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use client::find::ClusterLookup;
 use client::{Client, ClientError, Code};
+use proto::sentence::Sentence;
 use proto::time::Duration;
 use pyo3::exceptions::{PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
@@ -55,9 +56,9 @@ struct Listener<T> {
 }
 
 impl<T> Watcher for Listener<T> {
-    fn note(&mut self, code: Code, text: &str) {
+    fn note(&mut self, code: Code, text: Sentence) {
         // The receiver is gone after Ctrl-C.
-        let _ = self.sender.send(Message::Note(code, FrontEnd::Python.spell(text)));
+        let _ = self.sender.send(Message::Note(code, FrontEnd::Python.spell(&text)));
     }
 
     fn has_left(&self) -> bool {
@@ -183,7 +184,7 @@ impl Connection {
             .find()
             .map_err(|error| from_kind(py, "no_cluster", &node::log::chain(&error)))?;
         if let Some(note) = lookup.note(&found) {
-            tell(py, NoteKind::Cluster, Code::ChosenCluster, &FrontEnd::Python.spell(&note))?;
+            tell(py, NoteKind::Cluster, Code::ChosenCluster, &note)?;
         }
         let address = found.addresses.join(",");
         let mut client =

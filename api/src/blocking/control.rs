@@ -7,6 +7,7 @@ use client::logic::jobs::{Change, JobSelector};
 use client::{ClientError, Part};
 use proto::ids::{JobId, TaskIndex};
 use proto::messages::running::JobLimit;
+use proto::sentence;
 use proto::status::ErrorCode;
 
 use super::job::Job;
@@ -78,9 +79,10 @@ impl Job {
         let mut silent = Vec::new();
         for part in whole.open_parts() {
             if !client.describe_fully(part.id())?.0.options().may_requeue() {
-                return Err(Error::invalid(
-                    "the job has no --checkpoint, so its tasks would lose their work",
-                )
+                return Err(Error::invalid(sentence!(
+                    [checkpoint],
+                    "the job has no {checkpoint}, so its tasks would lose their work"
+                ))
                 .with_hint("to start them anew, cancel and retry them"));
             }
             let position = whole.position_of(part.id()).unwrap_or_default();

@@ -49,7 +49,7 @@ impl Cluster {
                 .with_hint("an upload reads twice, so write the data to a file first"));
         }
         let client = self.client().with_replicas(*replica_count);
-        let (client::Stored { pointer, report }, mut notes) = if metadata.is_dir() {
+        let (client::Stored { pointer, report }, notes) = if metadata.is_dir() {
             let mut options = FolderOptions::default();
             options.keeps_times = upload.keeps_times;
             options.links = if upload.keeps_links { Links::Keep } else { Links::FollowOutside };
@@ -62,6 +62,7 @@ impl Cluster {
         } else {
             client.spare_unnamed(report.stamp)?;
         }
+        let mut notes = Vec::from_iter(notes.into_iter().map(|note| note.text));
         notes.extend(already_stored(&report));
         notes.extend(client::too_few_nodes(*replica_count, report.replica_count));
         Ok(Stored { file: pointer.file.to_uuid(), notes })

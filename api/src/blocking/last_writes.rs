@@ -8,6 +8,8 @@ use client::{Client, WholeJob};
 use node::clock::Clock;
 use node::logic::pace::IN_PLACE_WAIT;
 use proto::description::{DEFAULT_GRACE, LAST_SAVE_TIME, Options, Start};
+use proto::sentence;
+use proto::sentence::Sentence;
 use proto::status::TaskState;
 use proto::time::{Duration, Instant};
 
@@ -17,8 +19,6 @@ use crate::error::Result;
 const LOOK: Duration = Duration::from_millis(500);
 
 const UNCONFIRMED: &str = "not every worker has confirmed that the cancelled tasks have stopped";
-const OVERLAP: &str =
-    "two attempts may write into the folder of --in-place at once: check its files";
 const UNSAVED: &str = "the retry may miss their last save";
 
 impl Job {
@@ -26,7 +26,7 @@ impl Job {
     #[doc(hidden)]
     pub fn await_cancelled(&self) -> Result<Option<String>> {
         let options = self.client().describe_fully(self.id)?.0.options();
-        await_cancelled(self.client(), &self.whole()?, &options)
+        Ok(await_cancelled(self.client(), &self.whole()?, &options)?.map(|note| note.text))
     }
 }
 
@@ -35,10 +35,17 @@ pub(super) fn await_cancelled(
     client: &Client,
     whole: &WholeJob,
     options: &Options,
-) -> Result<Option<String>> {
-    let doubt = if matches!(options.start, Start::InPlace(_)) { OVERLAP } else { UNSAVED };
+) -> Result<Option<Sentence>> {
+    let doubt = if matches!(options.start, Start::InPlace(_)) {
+        sentence!(
+            [in_place],
+            "two attempts may write into the folder of {in_place} at once: check its files"
+        )
+    } else {
+        UNSAVED.into()
+    };
     let is_sure = await_stop(client, whole, options.grace.unwrap_or(DEFAULT_GRACE))?;
-    Ok((!is_sure).then(|| format!("{UNCONFIRMED}, so {doubt}")))
+    Ok((!is_sure).then(|| Sentence::from(UNCONFIRMED) + ", so " + doubt))
 }
 
 /// Returns false if it stays unknown whether a cancelled task runs.

@@ -3,6 +3,8 @@
 use client::{Client, Code, Lock, LockMode, LockStatus, Notes, RetryDraft};
 use proto::description::{DEFAULT_CPU_MILLI, Start, THREADS_VARIABLE, WORKDIR_INPUT};
 use proto::ids::{FileId, JobId};
+use proto::sentence;
+use proto::sentence::Sentence;
 use proto::time::Duration;
 
 use super::job::Job;
@@ -52,7 +54,11 @@ impl Job {
             return Err(Error::invalid("only the worker of its `remuda run` can execute this job")
                 .with_hint("repeat that command with --resume"));
         } else if draft.options.mirrored.is_some() {
-            notes.push(format!("the files of this retry stay in the cluster: fetch them with `remuda get job:{job} FOLDER`; `remuda run --resume` does not know them"));
+            let text = format!(
+                "the files of this retry stay in the cluster: fetch them with `remuda get job:{job} FOLDER`; \
+                `remuda run --resume` does not know them"
+            );
+            notes.push(text.into());
         }
         let unrepaired = draft.options.checkpoint.map(|_| draft.clone());
         let settings = &mut draft.description;
@@ -69,10 +75,10 @@ impl Job {
         if let Some(name) = retry.name.as_deref().or(self.name.as_deref()) {
             name.clone_into(&mut settings.name);
         }
-        notes.extend(self.renaming_note(&settings.name)?);
+        notes.extend(self.renaming_note(&settings.name)?.map(Sentence::from));
         notes.extend(retry.repair.apply(&client, &mut draft)?);
-        notes.extend(client.note_of_new_numbers(&draft));
-        notes.extend(retry.note_of_directives());
+        notes.extend(client.note_of_new_numbers(&draft).map(Sentence::from));
+        notes.extend(retry.note_of_directives().map(Sentence::from));
         if retry.front_end != FrontEnd::Http {
             draft.look_in_place();
         }
@@ -98,10 +104,11 @@ impl Job {
         let second = draft.options.second_memory_bytes;
         client.submit_retry(draft, job)?;
         drop(turn);
-        notes.extend(self.cluster.second_size_note(job, second));
+        notes.extend(self.cluster.second_size_note(job, second).map(Sentence::from));
         let state = whole.summary().state;
         notes.extend((!state.is_final()).then(|| {
             format!("job {} is still {state}; tasks that fail from now on are not retried", self.id)
+                .into()
         }));
         let mut coded = Notes::default();
         coded.push(Code::Retry, notes.iter().map(|it| retry.front_end.spell(it)));
@@ -128,7 +135,7 @@ impl Job {
             return Err(Error::invalid(
                 "a checkpoint has the old working folder, which would hide the new one",
             )
-            .with_hint("pass the repaired program with --script"));
+            .with_hint(sentence!([script], "pass the repaired program with {script}")));
         }
         // A retry that has started fresh by mistake may lie in between. The longest run counts.
         let saved = self.client().checkpoints(self.id, 0..u64::MAX)?;
@@ -137,7 +144,7 @@ impl Job {
         Ok(Some(version).filter(|version| *version != own))
     }
 
-    fn checkpoint_notes(&self, draft: &RetryDraft) -> Result<Vec<String>> {
+    fn checkpoint_notes(&self, draft: &RetryDraft) -> Result<Vec<Sentence>> {
         let client = self.client();
         let notes = client.checkpoint_notes(self.id, draft)?;
         if notes.is_empty() || client.credentials().is_none() {
@@ -150,7 +157,7 @@ impl Job {
         Ok(vec![format!(
             "this retry is yours, so it gets no checkpoint of {owner}; to move a running task, use \
              `remuda update JOB --requeue`"
-        )])
+        ).into()])
     }
 
     /// Warns if a retry takes its name from another job.

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use client::{Notes, ReuseBy, TaskList};
 use proto::description::{After, Noop, TRANSFER_ENTRY};
 use proto::ids::{FileId, JobId};
+use proto::sentence;
+use proto::sentence::Sentence;
 use serde_json::json;
 use uuid::Uuid;
 
@@ -622,7 +624,7 @@ impl Command {
             "job" => self.reuse(),
             "tasks" => self.reuse_tasks(),
             "rows" => self.reuse_rows(),
-            _ => self.refuse(&format!("--reuse takes job, tasks or rows, not {unit:?}")),
+            _ => self.refuse(sentence!([reuse], "{reuse} takes job, tasks or rows, not {unit:?}")),
         }
     }
 
@@ -633,7 +635,7 @@ impl Command {
         &self.layouts
     }
 
-    fn refuse(&mut self, text: &str) -> &mut Command {
+    fn refuse(&mut self, text: impl Into<Sentence>) -> &mut Command {
         self.mistake.get_or_insert(Error::invalid(text));
         self
     }

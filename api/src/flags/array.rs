@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use proto::description::Array;
 use proto::limits::TASKS_PER_JOB;
+use proto::sentence::Sentence;
 
 use crate::error::{Error, Result};
 
@@ -14,7 +15,7 @@ const RANGES: u64 = 400_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Numbers {
     /// The value, as errors name it.
-    text: String,
+    text: Sentence,
     /// The first number, step and count of each comma-separated part.
     parts: Vec<(Array, u64)>,
     pub(crate) at_most: Option<u64>,
@@ -22,20 +23,20 @@ pub struct Numbers {
 
 impl Numbers {
     pub(crate) fn parse(text: &str) -> Result<Numbers> {
-        Numbers::named("--array", text)
+        Numbers::named(Sentence::option("array"), text)
     }
 
     /// Parses the tasks of `JOB/TASKS`.
     pub fn tasks(text: &str) -> Result<Vec<Range<u64>>> {
-        let numbers = Numbers::named("the tasks", text)?;
+        let numbers = Numbers::named("the tasks".into(), text)?;
         numbers
             .at_most
             .map_or_else(|| numbers.ranges(0), |_| Err(numbers.wrong("% has no meaning here")))
     }
 
-    fn named(name: &str, text: &str) -> Result<Numbers> {
+    fn named(name: Sentence, text: &str) -> Result<Numbers> {
         let mut numbers =
-            Numbers { text: format!("{name} {text:.80}"), parts: Vec::new(), at_most: None };
+            Numbers { text: name + format!(" {text:.80}"), parts: Vec::new(), at_most: None };
         let (list, most) =
             text.split_once('%').map_or((text, None), |(list, most)| (list, Some(most)));
         if let Some(most) = most {
@@ -89,7 +90,7 @@ impl Numbers {
     }
 
     fn wrong(&self, why: &str) -> Error {
-        Error::invalid(format!("{}: {why}", self.text))
+        Error::invalid(self.text.clone() + format!(": {why}"))
             .with_hint("write ranges or numbers, such as 0-999, 0-999:10 or 1,3,7-9")
             .about("array")
     }

@@ -5,6 +5,8 @@ use std::ffi::OsString;
 
 use client::{Code, Notes};
 use node::text;
+use proto::sentence;
+use proto::sentence::Sentence;
 
 use super::reading::start_of;
 use super::submit::Submit;
@@ -25,10 +27,11 @@ impl Command {
     }
 
     /// Returns a note if the script has `#REMUDA` lines, for a command that does not read them.
-    pub(super) fn note_of_unread_directives(&self) -> Option<String> {
+    pub(super) fn note_of_unread_directives(&self) -> Option<Sentence> {
         let (name, script) = self.readable_program()?;
-        has_directives(&script)
-            .then(|| format!("the {DIRECTIVE} lines of {name} count only with --directives"))
+        has_directives(&script).then(|| {
+            sentence!([directives], "the {DIRECTIVE} lines of {name} count only with {directives}")
+        })
     }
 
     /// Returns the name and the start of a script or a local program. If that is unreadable, a later

@@ -4,6 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use node::text::{is_url, tidy_path};
+use proto::sentence;
 
 use crate::command::Input;
 use crate::error::{Error, Result};
@@ -28,7 +29,8 @@ pub(super) fn is_local(text: &OsStr) -> bool {
 
 pub(super) fn read(text: &OsStr, has_table: bool) -> Result<(String, Input)> {
     let (name, value) = split(text);
-    let wrong = |why: &str| Error::invalid(format!("--input {text:?} {why}")).about("inputs");
+    let wrong =
+        |why: &str| Error::invalid(sentence!([input], "{input} {text:?} {why}")).about("inputs");
     if value.is_empty() {
         return Err(wrong("has nothing after the =").with_hint(
             "write NAME=VALUE: VALUE is a path, a URL, name:N[/PATH], file:UUID[/PATH] or job:JOB",
@@ -39,7 +41,9 @@ pub(super) fn read(text: &OsStr, has_table: bool) -> Result<(String, Input)> {
     let name =
         name.and_then(|it| it.into_string().map_err(|_| wrong("has a name that is not UTF-8")));
     Ok((
-        name.map_err(|it| it.with_hint("choose the name that tasks see: --input NAME=VALUE"))?,
+        name.map_err(|it| {
+            it.with_hint(sentence!([input], "choose the name that tasks see: {input} NAME=VALUE"))
+        })?,
         input,
     ))
 }

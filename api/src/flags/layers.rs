@@ -8,6 +8,7 @@ use std::path::Path;
 
 use client::Code;
 use proto::description::Noop;
+use proto::sentence;
 use proto::time::Duration;
 
 use super::submit::Submit;
@@ -65,8 +66,11 @@ impl Command {
         if let Some(noop) = layers.iter().find_map(noop_of) {
             self.program = Program::Noop(noop);
         } else if self.uploads_program && matches!(self.program, Program::Script(_)) {
-            return Err(Error::invalid("--upload goes with a program, not with --script")
-                .with_hint("a script is always uploaded: leave --upload out"));
+            return Err(Error::invalid(sentence!(
+                [upload, script],
+                "{upload} goes with a program, not with {script}"
+            ))
+            .with_hint(sentence!([upload], "a script is always uploaded: leave {upload} out")));
         }
         // The names of inputs depend on the table, which any layer may give.
         for flags in &layers {

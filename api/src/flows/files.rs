@@ -150,9 +150,9 @@ impl NamedFiles {
                 "these indexes are older than their files, which tasks cannot see: {}",
                 first_few(outdated)
             );
-            watcher.note(Code::Upload, &text);
+            watcher.note(Code::Upload, text.into());
         }
-        notes.iter().take(10).for_each(|text| watcher.note(Code::Upload, text));
+        notes.into_iter().take(10).for_each(|text| watcher.note(Code::Upload, text));
         for (_, file) in cells().zip(&all).filter(|(cell, _)| matches!(cell, Cell::Stored(_))) {
             // Its name may be removed before a job has it.
             client.keep(

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use client::{Code, Notes};
+use proto::sentence::Sentence;
 
 use super::history::{History, Run};
 use super::project::Project;
@@ -90,7 +91,7 @@ impl FlowRun {
                     ),
                 }
             }
-            notes.reword(|text| format!("{}: {text}", step.name));
+            notes.reword(|text| Sentence::from(format!("{}: ", step.name)) + text);
             all.append(&notes);
         }
         all

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use proto::sentence::Sentence;
 use template::placeholders::Values;
 use toml::{Table, Value};
 
@@ -67,7 +68,7 @@ impl Keys {
         error.verbatim().within(&format!("line {line} of {}", self.file))
     }
 
-    pub(super) fn wrong(&self, key: &str, text: impl Into<String>) -> Error {
+    pub(super) fn wrong(&self, key: &str, text: impl Into<Sentence>) -> Error {
         self.locate(key, Error::invalid(text))
     }
 

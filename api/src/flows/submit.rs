@@ -167,7 +167,9 @@ impl CheckedFlow {
                     {
                         let shared = self.files.shared_by(&self.graph.steps[*position]);
                         let caveat = template.job.caveat(&shared);
-                        caveat.inspect(|text| watcher.note(Code::NotCompared, text));
+                        if let Some(text) = caveat {
+                            watcher.note(Code::NotCompared, text);
+                        }
                     }
                     return Ok((FlowRun::last_of(cluster, &self.project, history)?, steps));
                 }
@@ -193,7 +195,7 @@ impl CheckedFlow {
         let notes =
             of_templates.filter(|(code, _)| [Code::ScriptText, Code::TinyMemory].contains(code));
         for (code, text) in BTreeSet::from_iter(notes.chain(self.graph.notes.coded())) {
-            watcher.note(code, text);
+            watcher.note(code, text.into());
         }
         let stored = CheckedCommand::store_templates(
             self.templates.values().cloned().collect(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::description::{ALL_CPUS, JobDescription, Noop, Options, Runtime};
+use proto::sentence::Sentence;
 use serde_json::{Value, json};
 
 use super::declarations::{DECLARATIONS, Declaration, Described, Scope};
@@ -87,8 +88,8 @@ impl Settings {
     pub(crate) fn check(&self) -> Result<()> {
         if let Some((key, name)) = self.repeated.first() {
             let flag = Declaration::find(key).map(Declaration::flag).unwrap_or_default();
-            let given = format!("--{flag} {name}");
-            return Err(Error::invalid(format!("{} is there twice", given.trim_end())).about(key));
+            let given = Sentence::option(&flag) + format!(" {name}").trim_end();
+            return Err(Error::invalid(given + " is there twice").about(key));
         }
         let zeros = [
             ("cpus", "a task takes from 0.001 to 4,000,000 CPUs"),

@@ -78,7 +78,7 @@ impl Transfers<'_> {
         if !folder.exists() {
             self.watcher.note(
                 Code::TransferProgress,
-                &format!("micromamba builds {} in {}", file.display(), folder.display()),
+                format!("micromamba builds {} in {}", file.display(), folder.display()).into(),
             );
             let new = cache.canonicalize()?.join("unfinished");
             build(&recipe, &new)?;

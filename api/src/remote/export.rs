@@ -7,6 +7,7 @@ use client::{Client, Code, CutStreams, Resolved, StoredFile};
 use proto::ids::JobId;
 use proto::limits::BLOCK_BYTES;
 use proto::name::Pointer;
+use proto::sentence;
 use proto::tree::{Folder, Node};
 
 use crate::blocking::Job;
@@ -71,15 +72,17 @@ impl Transfers<'_> {
                 if uploads.is_empty() { "" } else { "; until then, its multipart uploads remain" };
             self.watcher.note(
                 Code::Continues,
-                &format!("the same command goes on with this export{parts}"),
+                format!("the same command goes on with this export{parts}").into(),
             );
             return result.map_err(|error| error.at(to));
         }
         if result.is_err() && !uploads.is_empty() {
             let abort = Order::Abort(to.clone(), uploads.into_values().collect());
             if self.ask::<Vec<()>>(remote, &abort).is_err() {
-                self.watcher
-                    .note(Code::Leftovers, &format!("unfinished multipart uploads remain in {to}"));
+                self.watcher.note(
+                    Code::Leftovers,
+                    format!("unfinished multipart uploads remain in {to}").into(),
+                );
             }
         }
         // The next export must not take these results.
@@ -103,7 +106,7 @@ impl Transfers<'_> {
                 None => gather(&self.client, job, path),
             }
         })?;
-        notes.iter().for_each(|it| self.watcher.note(Code::Incomplete, it));
+        notes.iter().for_each(|it| self.watcher.note(Code::Incomplete, it.into()));
         let mut files = BTreeMap::new();
         let mut skipped = Vec::new();
         let to = match found {
@@ -125,7 +128,7 @@ impl Transfers<'_> {
             let names = node::text::first_few(skipped);
             self.watcher.note(
                 Code::TransferLeftOut,
-                &format!("S3 has no links and no empty folders; left out: {names}"),
+                format!("S3 has no links and no empty folders; left out: {names}").into(),
             );
         }
         if files.is_empty() {
@@ -189,7 +192,7 @@ impl Export<'_> {
         let mut texts = Vec::new();
         for outputs in transfers.finish(&mut started)? {
             if let Some(note) = outputs.note(&transfers.client)? {
-                transfers.watcher.note(Code::RemoteServer, &note);
+                transfers.watcher.note(Code::RemoteServer, note.into());
                 self.can_verify = false;
             }
             texts.extend(outputs.answer::<Vec<String>>(&transfers.client)?);
@@ -284,7 +287,12 @@ impl Export<'_> {
             .find(|(it, file)| file.as_ref() != self.files.get(&it.key))
         {
             Some((it, _)) => {
-                fail!("{} exists already: choose another place, or add --overwrite", it.key)
+                let text = sentence!(
+                    [overwrite],
+                    "{} exists already: choose another place, or add {overwrite}",
+                    it.key
+                );
+                Err(crate::Error::failed(text).into())
             }
             None => Ok(()),
         }
@@ -307,7 +315,11 @@ impl Export<'_> {
             }
         }
         if let Some(key) = self.files.keys().next() {
-            fail!("{key} was changed or removed during the export: run it again with --overwrite");
+            let text = sentence!(
+                [overwrite],
+                "{key} was changed or removed during the export: run it again with {overwrite}"
+            );
+            return Err(crate::Error::failed(text).into());
         }
         Ok(())
     }

@@ -104,7 +104,7 @@ impl Transfers<'_> {
             let names = node::text::first_few(stack.dropped);
             self.watcher.note(
                 Code::TransferLeftOut,
-                &format!("devices and pipes of the image are left out: {names}"),
+                format!("devices and pipes of the image are left out: {names}").into(),
             );
         }
         let variables = image.variables.join("\0");

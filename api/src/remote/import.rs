@@ -43,7 +43,7 @@ impl Transfers<'_> {
         listing
             .note
             .iter()
-            .for_each(|it| self.watcher.note(Code::RemoteServer, &format!("{from}: {it}")));
+            .for_each(|it| self.watcher.note(Code::RemoteServer, format!("{from}: {it}").into()));
         self.is_server_known = true;
         check(from, &mut listing)?;
         let mut files =
@@ -106,7 +106,7 @@ impl Transfers<'_> {
         let noted =
             urls.keys().zip(&listings).find_map(|(from, it)| Some((from, it.note.as_ref()?)));
         noted.inspect(|(from, note)| {
-            self.watcher.note(Code::RemoteServer, &format!("{from}: {note}"))
+            self.watcher.note(Code::RemoteServer, format!("{from}: {note}").into())
         });
         for ((from, at), listing) in urls.iter().zip(&mut listings) {
             check(from, listing).map_err(|it| it.at(from).at(place(*at)))?;
@@ -167,7 +167,9 @@ impl Transfers<'_> {
         let mut started = self.start(step, |at| Ok((order(at), Vec::new())))?;
         let outputs = self.finish(&mut started)?;
         let note = outputs.iter().find_map(|it| it.note(&self.client).transpose()).transpose()?;
-        note.inspect(|it| self.watcher.note(Code::RemoteServer, &format!("{}: {it}", remote.url)));
+        note.inspect(|it| {
+            self.watcher.note(Code::RemoteServer, format!("{}: {it}", remote.url).into())
+        });
         let files =
             tasks.iter().zip(&outputs).flat_map(|(task, it)| (0..task.len()).map(|at| it.file(at)));
         Ok(files.collect())

@@ -7,6 +7,7 @@ use client::{Client, Code, NoteKind, Notes, Series, StoredFile};
 use proto::digest::Digest;
 use proto::ids::JobId;
 use proto::segment::OutputContent;
+use proto::sentence::Sentence;
 use proto::status::BlockKind;
 use proto::tree::{Entry, Folder, Node};
 use serde::de::DeserializeOwned;
@@ -33,7 +34,7 @@ const WEB_TASKS: u64 = 2;
 
 /// The front end that waits for a transfer or an upload, and hears of its progress.
 pub trait Watcher {
-    fn note(&mut self, code: Code, text: &str);
+    fn note(&mut self, code: Code, text: Sentence);
 
     /// Reports on a job. Calling `bytes` asks the workers.
     fn advance(&mut self, _job: &str, _bytes: &dyn Fn() -> u64, _total_bytes: u64) {}
@@ -53,8 +54,8 @@ pub trait Watcher {
 }
 
 impl Watcher for Notes {
-    fn note(&mut self, code: Code, text: &str) {
-        self.push_as(NoteKind::Transfer, code, [text.to_owned()]);
+    fn note(&mut self, code: Code, text: Sentence) {
+        self.push_as(NoteKind::Transfer, code, [text]);
     }
 }
 
@@ -183,9 +184,10 @@ impl<'a> Transfers<'a> {
             } else if credentials::has_endpoint_in_profile() {
                 self.watcher.note(
                     Code::RemoteServer,
-                    &format!(
+                    format!(
                         "workers do not see the endpoint of your profile, and ask Amazon{advice}"
-                    ),
+                    )
+                    .into(),
                 );
             }
         }
@@ -369,14 +371,15 @@ impl<'a> Transfers<'a> {
             if look_count == QUIET_LOOKS && done + running == 0 {
                 self.watcher.note(
                     Code::Waiting,
-                    &format!("the transfer waits for a worker: remuda explain {id}"),
+                    format!("the transfer waits for a worker: remuda explain {id}").into(),
                 );
             }
             if look_count % ASKING_LOOKS == 0 {
                 for it in
                     activities().filter(|it| !it.text.is_empty() && said.insert(it.text.clone()))
                 {
-                    self.watcher.note(Code::Waiting, &format!("{}: {}", step.name(), it.text));
+                    self.watcher
+                        .note(Code::Waiting, format!("{}: {}", step.name(), it.text).into());
                 }
             }
             let bytes = || {

@@ -3,6 +3,8 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use proto::sentence;
+use proto::sentence::Sentence;
 use template::pattern::{ALTERNATIVES, Pattern, expand_braces};
 
 use crate::error::{Error, Result};
@@ -25,9 +27,6 @@ pub(crate) fn matches(pattern: &str) -> Result<Vec<PathBuf>> {
 
 /// Returns the files of a pattern of `--each-file`, with a note. One with a wildcard may have none.
 pub fn files_like(pattern: &str) -> Result<(Vec<PathBuf>, Option<String>)> {
-    // The released `submit` takes the caret for a letter.
-    let negated = pattern.replace("[^", "[!");
-    let pattern = if Path::new(pattern).exists() { pattern } else { &negated };
     let mut lists = pattern.split('{').skip(1).filter_map(|rest| rest.split('}').next());
     // Bash would find files for these, so their lack says nothing about the folder.
     let is_unknown =
@@ -35,7 +34,7 @@ pub fn files_like(pattern: &str) -> Result<(Vec<PathBuf>, Option<String>)> {
     let may_be_empty = pattern.contains(WILDCARDS) && !is_unknown;
     let files = if may_be_empty { any_matches(pattern)? } else { matches(pattern)? };
     let of_none = files.is_empty().then(|| wrong(pattern, "matches no file").to_string());
-    Ok((files, of_none.or_else(|| note_of_namesake(pattern))))
+    Ok((files, of_none.or_else(|| note_of_namesake(pattern).map(|note| note.text))))
 }
 
 fn any_matches(pattern: &str) -> Result<Vec<PathBuf>> {
@@ -55,9 +54,13 @@ fn any_matches(pattern: &str) -> Result<Vec<PathBuf>> {
 }
 
 /// Warns if a file is named like a pattern, as a shell leaves one when nothing has matched.
-pub(crate) fn note_of_namesake(pattern: &str) -> Option<String> {
-    (pattern.contains('*') && Path::new(pattern).exists())
-        .then(|| format!("a file has the name {pattern:?}, so --each-file takes only that one"))
+pub(crate) fn note_of_namesake(pattern: &str) -> Option<Sentence> {
+    (pattern.contains('*') && Path::new(pattern).exists()).then(|| {
+        sentence!(
+            [each_file],
+            "a file has the name {pattern:?}, so {each_file} takes only that one"
+        )
+    })
 }
 
 /// Finds a program in the folders of a value of `PATH`.
@@ -66,7 +69,7 @@ pub(crate) fn search_path(paths: &std::ffi::OsStr, program: &Path) -> Option<Pat
 }
 
 fn wrong(pattern: &str, why: &str) -> Error {
-    Error::invalid(format!("--each-file {pattern:?} {why}"))
+    Error::invalid(sentence!([each_file], "{each_file} {pattern:?} {why}"))
 }
 
 /// Walks by itself, because `glob::glob` cannot handle a name that is not UTF-8.

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use client::{LineIndex, TaskList};
 use node::text;
 use node::text::BYTE_ORDER_MARK;
+use proto::sentence;
+use proto::sentence::Sentence;
 
 use super::{CONVERTED_BYTES, RowSource, open_list};
 use crate::error::{Error, Result};
@@ -32,7 +34,7 @@ impl PlannedLines {
 }
 
 /// Returns the lines, and notes on likely mistakes in them.
-pub(crate) fn read(source: RowSource) -> Result<(PlannedLines, Vec<String>)> {
+pub(crate) fn read(source: RowSource) -> Result<(PlannedLines, Vec<Sentence>)> {
     if let RowSource::Local(path) = &source {
         let (mut file, _) = open_list(path)?;
         let unreadable = |error| Error::unreadable("list", path, &error);
@@ -47,7 +49,7 @@ pub(crate) fn read(source: RowSource) -> Result<(PlannedLines, Vec<String>)> {
     Ok((PlannedLines::Memory(list.into()), notes))
 }
 
-pub(crate) fn read_into_memory(source: RowSource) -> Result<(TaskList, Vec<String>)> {
+pub(crate) fn read_into_memory(source: RowSource) -> Result<(TaskList, Vec<Sentence>)> {
     let name = source.name("the list");
     let bytes = source.into_text(&name)?;
     if bytes.contains(&0) {
@@ -117,20 +119,29 @@ impl Oddities {
         }
     }
 
-    fn notes(&self, name: &str) -> Vec<String> {
+    fn notes(&self, name: &str) -> Vec<Sentence> {
         let all = [
-            (self.empty, "is empty, and is a task all the same"),
-            (self.spaced, "begins or ends with a blank or a no-break space, which its task gets"),
-            (self.quoted, "begins with a quote, which its task gets; --table reads CSV"),
+            (self.empty, "is empty, and is a task all the same".into()),
+            (
+                self.spaced,
+                "begins or ends with a blank or a no-break space, which its task gets".into(),
+            ),
+            (
+                self.quoted,
+                sentence!([table], "begins with a quote, which its task gets; {table} reads CSV"),
+            ),
             (
                 self.not_utf8,
-                "is not UTF-8: it has another encoding, and its task gets the same bytes",
+                "is not UTF-8: it has another encoding, and its task gets the same bytes".into(),
             ),
         ];
-        let note = |((count, first), text): ((u64, u64), &str)| match count {
-            0 => None,
-            1 => Some(format!("line {first} of {name} {text}")),
-            _ => Some(format!("line {first} of {name} {text} ({count} such lines)")),
+        let note = |((count, first), text): ((u64, u64), Sentence)| {
+            let note = Sentence::from(format!("line {first} of {name} ")) + text;
+            match count {
+                0 => None,
+                1 => Some(note),
+                _ => Some(note + format!(" ({count} such lines)")),
+            }
         };
         all.into_iter().filter_map(note).collect()
     }

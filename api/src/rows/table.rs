@@ -9,6 +9,7 @@ mod tests;
 
 use client::TaskList;
 use node::text::{self, NotText};
+use proto::sentence::Sentence;
 
 use self::header::Header;
 use self::records::{Record, Records};
@@ -77,7 +78,7 @@ impl<'a> Table<'a> {
         Ok(table)
     }
 
-    fn wrong(&self, line: usize, what: &str, hint: impl Into<String>) -> Error {
+    fn wrong(&self, line: usize, what: &str, hint: impl Into<Sentence>) -> Error {
         Error::invalid(format!("line {line} of {} {what}", self.name)).with_hint(hint)
     }
 

@@ -100,7 +100,7 @@ fn plan_reuse(commands: &[&CheckedCommand], plans: &mut [Plan], cluster: &Cluste
                     Some(counts.map(|(reason, count)| (reason.name().to_owned(), count)).collect());
             }
         }
-        plan.notes.extend(notes.texts().iter().map(|text| command.front_end.spell(text)));
+        plan.notes.extend(notes.sentences().map(|text| command.front_end.spell(&text)));
         plan.note_codes.extend(notes.code_names());
         steps.add(reuse);
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use client::InputFrom;
 use node::text::tidy_path;
 use proto::description::WORKDIR_INPUT;
+use proto::sentence;
 
 use crate::command::{Braces, Input, check_task};
 use crate::error::{Error, Result};
@@ -160,7 +161,7 @@ impl Input {
     pub(super) fn conda_import(&self) -> Result<Option<Import>> {
         match self.outside() {
             Some(file) if !file.is_file() => {
-                Err(Error::invalid(format!("--conda {} is not a file", file.display()))
+                Err(Error::invalid(sentence!([conda], "{conda} {} is not a file", file.display()))
                     .with_hint("describe the environment: conda env export >environment.yml")
                     .about("conda"))
             }

@@ -10,6 +10,7 @@ use proto::description::{
     Runtime, Start,
 };
 use proto::ids::FileId;
+use proto::sentence::Sentence;
 
 use super::inputs::{JobInput, Origin};
 use crate::error::{Error, Result};
@@ -183,7 +184,7 @@ impl JobPlan {
 
     /// Returns a note on what tasks read outside the job, for a user who gets old results. `carried` are the local
     /// files that they get in another way.
-    pub(crate) fn caveat(&self, carried: &[&Path]) -> Option<String> {
+    pub(crate) fn caveat(&self, carried: &[&Path]) -> Option<Sentence> {
         let mut named = self.named_files.clone()?;
         carried.iter().for_each(|path| named.add_carried(path));
         if let Work::Command { arguments, .. } = &self.work

@@ -7,6 +7,8 @@ use std::path::Path;
 use client::{Code, Notes};
 use node::display::format_bytes;
 use proto::description::{PATH_BYTES, WORKDIR_INPUT, input_placeholder};
+use proto::sentence;
+use proto::sentence::Sentence;
 use template::shell::{Reader, reader_of};
 
 use super::job_plan::JobPlan;
@@ -25,8 +27,9 @@ impl Command {
     pub(super) fn note_numbers(&mut self, text: &str) {
         let is_array = matches!(self.tasks, command::Tasks::Array { .. });
         let single = text.parse::<u64>().ok().filter(|count| *count > 1 && is_array).map(|count| {
-            format!(
-                "--array {count} is one task with that number; {count} tasks are --array 1-{count}"
+            sentence!(
+                [array],
+                "{array} {count} is one task with that number; {count} tasks are {array} 1-{count}"
             )
         });
         let padded = text
@@ -37,11 +40,11 @@ impl Command {
                 "{{index}} drops the zeros of {padded}; to keep them: seq -w FIRST LAST | remuda submit --each-line - …"
             )
         });
-        self.notes.push(Code::ArrayText, single.into_iter().chain(padded));
+        self.notes.push(Code::ArrayText, single.into_iter().chain(padded.map(Sentence::from)));
     }
 
     /// Warns of a command that is written as for `remuda run`.
-    fn about_habits(&self, words: &[String]) -> Option<String> {
+    fn about_habits(&self, words: &[String]) -> Option<Sentence> {
         let has = |text: &str| words.iter().any(|word| word.contains(text));
         let has_files = !self.file_patterns.is_empty();
         let uses_file = has(&input_placeholder(FILE_INPUT));
@@ -50,13 +53,16 @@ impl Command {
             || self.local_program().is_some()
             || self.start != Start::Scratch;
         let text = if has_files && uses_file && matches!(self.start, Start::InPlace(_)) {
-            "{file} is a stored copy, also with --in-place, and {path} is the file itself; `remuda run` copies nothing"
+            sentence!(
+                [in_place],
+                "{{file}} is a stored copy, also with {in_place}, and {{path}} is the file itself; `remuda run` copies nothing"
+            )
         } else if has_files && !has_script && !has("{") && !has("REMUDA_") {
-            "the command lacks {file}, so no task gets its file as an argument; `remuda run` would append it"
+            "the command lacks {file}, so no task gets its file as an argument; `remuda run` would append it".into()
         } else {
             return None;
         };
-        Some(text.to_owned())
+        Some(text)
     }
 
     /// Adds the notes that need no cluster.
@@ -146,13 +152,14 @@ fn about_line_ends(words: &[String], workdir: Option<&Path>) -> Option<String> {
     })
 }
 
-fn about_workdir(job: &JobPlan) -> Result<Option<String>> {
+fn about_workdir(job: &JobPlan) -> Result<Option<Sentence>> {
     let Some(at) = job.inputs.iter().position(|input| input.name == WORKDIR_INPUT) else {
         return Ok(None);
     };
     Ok(job.sizes()?.0.inputs[at].filter(|size| size.bytes > LARGE_BYTES).map(|size| {
-        format!(
-            "the folder of --workdir has {}, and a worker without EROFS copies it for each task: move large files out and pass them with --input",
+        sentence!(
+                [workdir, input],
+                "the folder of {workdir} has {}, and a worker without EROFS copies it for each task: move large files out and pass them with {input}",
             format_bytes(size.bytes)
         )
     }))
@@ -170,7 +177,7 @@ fn about_path(
     workdir: Option<&Path>,
     command: &Command,
     job: &JobPlan,
-) -> Option<String> {
+) -> Option<Sentence> {
     let path = Path::new(match text.split_once('=') {
         Some((_, value)) if text.starts_with('-') => value,
         _ => text,
@@ -178,8 +185,9 @@ fn about_path(
     if let Some(workdir) = workdir {
         let is_outside = path.starts_with("..") && workdir.join(path).is_file();
         return is_outside.then(|| {
-            format!(
-                "{} is outside the folder of --workdir, tasks do not see it: pass it with --input",
+            sentence!(
+                [workdir, input],
+                "{} is outside the folder of {workdir}, tasks do not see it: pass it with {input}",
                 path.display()
             )
         });
@@ -200,9 +208,11 @@ fn about_path(
             true => format!(
                 "tasks start in an empty folder, and find {0} as \"$REMUDA_INPUTS/{0}\"",
                 name.display()
-            ),
-            false => format!(
-                "{} is a file of this machine, tasks do not see it: --workdir . takes this folder along",
+            )
+            .into(),
+            false => sentence!(
+                [workdir],
+                "{} is a file of this machine, tasks do not see it: {workdir} . takes this folder along",
                 path.display()
             ),
         },

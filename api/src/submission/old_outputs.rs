@@ -4,8 +4,10 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use client::EARLIER_FILES;
+use client::note_of_earlier_files;
 use proto::description::{Options, Start};
+use proto::sentence;
+use proto::sentence::Sentence;
 use template::pattern::Pattern;
 
 /// The most entries that the search visits. The folder of `--in-place` may be huge.
@@ -16,9 +18,9 @@ pub(super) fn note(
     patterns: &[String],
     options: &Options,
     workdir: Option<&Path>,
-) -> Option<String> {
+) -> Option<Sentence> {
     let root = match &options.start {
-        Start::InPlace(_) if options.keeps_only_changed => return Some(EARLIER_FILES.into()),
+        Start::InPlace(_) if options.keeps_only_changed => return Some(note_of_earlier_files()),
         _ if patterns.is_empty() || options.keeps_only_changed => return None,
         Start::InPlace(folder) => Path::new(OsStr::from_bytes(folder)),
         _ => workdir?,
@@ -41,9 +43,10 @@ pub(super) fn note(
         }
     }
     (!found.is_empty()).then(|| {
-        format!(
-            "--output matches files that are there already, so every task returns them: {}; remove \
-             them, or submit with --only-changed",
+        sentence!(
+            [output, only_changed],
+            "{output} matches files that are there already, so every task returns them: {}; remove \
+             them, or submit with {only_changed}",
             node::text::first_few(found)
         )
     })

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use client::{Code, Notes};
 use proto::description::{JobDescription, Options};
+use proto::sentence;
 use template::command::{self, probe_row};
 use template::placeholders::{braces_in, looks_like_name, names};
 use template::{Part, PlaceholderValues, Slot};
@@ -191,9 +192,10 @@ fn unfilled(job: &JobDescription, known: &Names<'_>, slots: &[Slot]) -> Notes {
     });
     let lacks_line =
         slots.iter().any(|slot| slot.name == "line" && !slot.is_known && slot.is_surely_meant());
-    let of_line =
-        lacks_line.then(|| "{line} is not replaced: that needs --each-line FILE".to_owned());
+    let of_line = lacks_line
+        .then(|| sentence!([each_line], "{{line}} is not replaced: that needs {each_line} FILE"));
     let mut notes = Notes::default();
-    notes.push(Code::UnfilledPlaceholder, in_variables.chain(in_inputs).chain(of_line));
+    notes.push(Code::UnfilledPlaceholder, in_variables.chain(in_inputs));
+    notes.push(Code::UnfilledPlaceholder, of_line);
     notes
 }

@@ -16,6 +16,8 @@ use proto::description::{
 };
 use proto::ids::JobId;
 use proto::limits::TASKS_PER_JOB;
+use proto::sentence;
+use proto::sentence::Sentence;
 
 use super::dependencies::{Dependencies, ReadResults};
 use super::inputs::{JobInput, Origin};
@@ -91,8 +93,8 @@ impl ResolvedCommand {
         let command = &self.command;
         let mut checked = self.check().map_err(|error| command.own_error(error))?;
         checked.notes.reword(|text| match command.origin.as_str() {
-            "" => command.front_end.spell(text),
-            origin => format!("{origin}: {text}"),
+            "" => command.front_end.spell(&text).into(),
+            origin => format!("{origin}: {text}").into(),
         });
         Ok(checked)
     }
@@ -136,8 +138,8 @@ impl ResolvedCommand {
     fn job_without_tasks(&self, notes: &mut Notes) -> Result<JobPlan> {
         let command = &self.command;
         if !command.included.is_empty() && !matches!(command.start, Start::CopyOf(_)) {
-            return Err(Error::invalid("--include needs --workdir")
-                .with_hint("give tasks a single file with --input"));
+            return Err(Error::invalid(sentence!([include, workdir], "{include} needs {workdir}"))
+                .with_hint(sentence!([input], "give tasks a single file with {input}")));
         }
         let work = self.work(notes)?;
         notes.push(Code::ScriptText, check_work(&work, &command.script_name)?);
@@ -223,10 +225,11 @@ impl ResolvedCommand {
             if job.lines.is_none() {
                 return Err(Error::invalid(format!("the positions of the array are 0 to {last}")));
             }
-            return Err(Error::invalid(format!(
-                "--array names line {named}, but the lines are 0 to {last}"
+            return Err(Error::invalid(sentence!(
+                [array],
+                "{array} names line {named}, but the lines are 0 to {last}"
             ))
-            .with_hint("--array counts lines from 0, as {index} does"));
+            .with_hint(sentence!([array], "{array} counts lines from 0, as {{index}} does")));
         } else if count > TASKS_PER_JOB {
             return Err(Error::invalid(format!(
                 "a job has 1 to {TASKS_PER_JOB} tasks, not {count}"
@@ -297,9 +300,12 @@ impl ResolvedCommand {
                 job.settings
                     .environment
                     .extend(program.map(|it| (PROGRAM_VARIABLE.into(), it.to_string())));
-                let text = "with --in-place, --reuse compares a program that is given by its path, but no \
-                            other file of this folder; --workdir . compares all";
-                notes.push(Code::NotCompared, [text.to_owned()]);
+                let text = sentence!(
+                    [in_place, reuse, workdir],
+                    "with {in_place}, {reuse} compares a program that is given by its path, but no \
+                            other file of this folder; {workdir} . compares all"
+                );
+                notes.push(Code::NotCompared, [text]);
             }
             Identity::OfContent => {}
         }
@@ -315,33 +321,38 @@ impl ResolvedCommand {
             after_each.contains(&input.job) && input.path.split('/').next() != Some("{task}")
         };
         let Some(input) = results.iter().find(reads_other_tasks) else { return Ok(()) };
-        let text = format!(
-            "the input {:?} reads other tasks than its own of a job of --after-each",
+        let text = sentence!(
+            [after_each],
+            "the input {:?} reads other tasks than its own of a job of {after_each}",
             input.name
         );
         Err(Error::invalid(text).with_hint("write job:JOB/{task}/PATH, or wait with --after"))
     }
 
     fn check_reuse_of_tasks(&self, job: &mut JobPlan, notes: &mut Notes) -> Result<()> {
-        let refuse = |why: &str, hint: &str| {
-            Err(Error::invalid(format!("--reuse of single tasks {why}")).with_hint(hint))
+        let refuse = |why: Sentence, hint: Sentence| {
+            Err(Error::invalid(sentence!([reuse], "{reuse} of single tasks ") + why)
+                .with_hint(hint))
         };
         if job.task_count > ReuseBy::TASKS {
             return refuse(
-                &format!("takes a job of at most {}", ReuseBy::TASKS),
-                "make several jobs of it",
+                format!("takes a job of at most {}", ReuseBy::TASKS).into(),
+                "make several jobs of it".into(),
             );
         } else if self.command.name.as_deref().unwrap_or_default().is_empty() {
             return refuse(
-                "compares with the earlier jobs of the same name",
-                "give the job a --name",
+                "compares with the earlier jobs of the same name".into(),
+                "give the job a --name".into(),
             );
         } else if matches!(self.command.start, Start::InPlace(_)) {
-            return refuse("cannot compare the files of --in-place", "use --workdir or --input");
+            return refuse(
+                sentence!([in_place], "cannot compare the files of {in_place}"),
+                sentence!([workdir, input], "use {workdir} or {input}"),
+            );
         } else if job.options.has_access {
             return refuse(
-                "cannot compare what tasks read with --access",
-                "pass that with --input",
+                sentence!([access], "cannot compare what tasks read with {access}"),
+                sentence!([input], "pass that with {input}"),
             );
         }
         // The list changes with each new row, which would make all tasks differ.
@@ -350,8 +361,9 @@ impl ResolvedCommand {
             && let Ok(inside) = real.strip_prefix(folder)
         {
             job.left_out = Some(inside.as_os_str().as_bytes().to_vec());
-            let text = format!(
-                "the copy of --workdir lacks {}, so that tasks can be reused",
+            let text = sentence!(
+                [workdir],
+                "the copy of {workdir} lacks {}, so that tasks can be reused",
                 list.display()
             );
             notes.push(Code::ListLeftOut, [text]);
@@ -400,7 +412,8 @@ impl ResolvedCommand {
         self.command.settings.apply(job, options);
         for pattern in &mut job.outputs {
             if is_url(pattern.as_bytes()) {
-                let text = format!("--output takes a pattern of files, not the URL {pattern}");
+                let text =
+                    sentence!([output], "{output} takes a pattern of files, not the URL {pattern}");
                 let hint =
                     "export them when the job is done: remuda get job:JOB s3://BUCKET/PREFIX/";
                 return Err(Error::invalid(text).with_hint(hint).about("outputs"));
@@ -459,8 +472,9 @@ impl ResolvedCommand {
         if let Some(Input::Local(path)) = &self.command.stdin
             && path.is_dir()
         {
-            return Err(Error::invalid(format!(
-                "--stdin {} is a folder, not a file",
+            return Err(Error::invalid(sentence!(
+                [stdin],
+                "{stdin} {} is a folder, not a file",
                 path.display()
             )));
         }
@@ -518,8 +532,9 @@ impl ResolvedCommand {
                 description::Start::Workdir
             }
             Start::CopyOf(other) => {
-                return Err(Error::invalid(format!(
-                    "--workdir {} is not a folder",
+                return Err(Error::invalid(sentence!(
+                    [workdir],
+                    "{workdir} {} is not a folder",
                     other.display()
                 )));
             }
@@ -553,8 +568,10 @@ fn check_description(job: &JobPlan, notes: &mut Notes) -> Result<()> {
         let text = format!(
             "the job's column names, awaited jobs, folder and byte values take more than {OPTIONS_BYTES} bytes"
         );
-        return Err(Error::invalid(text)
-            .with_hint("use fewer of them, or pass them in a file with --input"));
+        return Err(Error::invalid(text).with_hint(sentence!(
+            [input],
+            "use fewer of them, or pass them in a file with {input}"
+        )));
     }
     let workdir = job.inputs.iter().find_map(JobInput::local_workdir);
     notes.push(Code::OldOutputs, old_outputs::note(&description.outputs, &job.options, workdir));
@@ -577,7 +594,7 @@ fn look_up(program: &Path) -> Result<PathBuf> {
     let paths = std::env::var_os("PATH").unwrap_or_default();
     search_path(&paths, program).ok_or_else(|| {
         Error::invalid(format!("there is no program {program:?} on this machine's PATH"))
-            .with_hint("without --upload, each worker searches its own PATH")
+            .with_hint(sentence!([upload], "without {upload}, each worker searches its own PATH"))
     })
 }
 

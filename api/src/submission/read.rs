@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use client::Code;
 use proto::description::STDIN_INPUT;
+use proto::sentence;
 
 use crate::command::{Braces, Command, Input, Program, Start, Tasks};
 use crate::error::{Error, Result};
@@ -90,16 +91,18 @@ impl Command {
     fn apply_numbers(&mut self) -> Result<()> {
         let Some(text) = self.numbers.clone() else { return Ok(()) };
         if self.step.is_some() {
-            return Err(
-                Error::invalid(format!("--array {text} takes no separate step")).about("array")
-            );
+            return Err(Error::invalid(sentence!(
+                [array],
+                "{array} {text} takes no separate step"
+            ))
+            .about("array"));
         }
         let numbers = Numbers::parse(&text)?;
         match numbers.at_most {
             Some(most) if self.settings.has_own_cap() => {
                 self.notes.push(
                     Code::IgnoredOption,
-                    [format!("--at-most replaces the %{most} of --array")],
+                    [sentence!([at_most, array], "{at_most} replaces the %{most} of {array}")],
                 );
             }
             Some(most) => _ = self.limits(Limits::new().at_most(most)),

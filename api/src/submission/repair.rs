@@ -10,6 +10,8 @@ use proto::description::{
     IN_START_FOLDER, Input, InputSource, Program, Runtime, Start, WORKDIR_INPUT,
 };
 use proto::name::Pointer;
+use proto::sentence;
+use proto::sentence::Sentence;
 
 use super::job_plan::{ProgramFrom, Work, workdir_options};
 use super::old_outputs;
@@ -35,8 +37,8 @@ pub(crate) struct Repair {
 impl Repair {
     /// Checks and stores the repair, and puts it into a retry. Returns notes for the user, which also
     /// say what stays as it was stored.
-    pub(crate) fn apply(&self, client: &Client, draft: &mut RetryDraft) -> Result<Vec<String>> {
-        let mut notes = Vec::from_iter(stored_note(draft, self).map(str::to_owned));
+    pub(crate) fn apply(&self, client: &Client, draft: &mut RetryDraft) -> Result<Vec<Sentence>> {
+        let mut notes = Vec::from_iter(stored_note(draft, self));
         if self.command.is_none() && self.workdir.is_none() && self.variables.is_empty() {
             return Ok(notes);
         }
@@ -55,10 +57,10 @@ impl Repair {
                 _ => String::new(),
             };
             if arguments.is_empty() && !old_arguments.is_empty() {
-                notes.push(format!(
-                    "the program had {} arguments, and now gets none",
-                    old_arguments.len()
-                ));
+                notes.push(
+                    format!("the program had {} arguments, and now gets none", old_arguments.len())
+                        .into(),
+                );
             }
             if has_file_columns(&draft.labels.header)
                 && draft.options.row_inputs.contains(FILE_INPUT)
@@ -66,7 +68,7 @@ impl Repair {
                 arguments.iter_mut().for_each(|word| *word = with_path_of_file(word));
             }
             let work = Work::Command { program, arguments };
-            notes.extend(check_work(&work, "")?);
+            notes.extend(check_work(&work, "")?.into_iter().map(Sentence::from));
             (draft.description.runtime, draft.script) = work.store(client)?;
             notes.extend(resolve_placeholders(draft)?);
         }
@@ -89,12 +91,16 @@ impl Repair {
         client: &Client,
         draft: &mut RetryDraft,
         folder: &Path,
-    ) -> Result<Vec<String>> {
+    ) -> Result<Vec<Sentence>> {
         if let Start::InPlace(_) = draft.options.start {
-            return Err(Error::invalid(
-                "the job runs --in-place, and would lose its files in a copy",
-            )
-            .with_hint("leave --workdir out: the retry sees the folder as it is now"));
+            return Err(Error::invalid(sentence!(
+                [in_place],
+                "the job runs {in_place}, and would lose its files in a copy"
+            ))
+            .with_hint(sentence!(
+                [workdir],
+                "leave {workdir} out: the retry sees the folder as it is now"
+            )));
         } else if !folder.is_dir() {
             return Err(Error::invalid(format!(
                 "the working folder {} is not a folder",
@@ -129,7 +135,10 @@ impl Repair {
                 Err(error) => return Err(error.into()),
                 Ok(_) => {
                     let text = format!("the job's folder has {path:?}, which the retry would lack");
-                    let hint = "name it with --include, or move it out of the folder";
+                    let hint = sentence!(
+                        [include],
+                        "name it with {include}, or move it out of the folder"
+                    );
                     return Err(Error::invalid(text).with_hint(hint));
                 }
             }
@@ -143,7 +152,7 @@ impl Repair {
         client: &Client,
         draft: &mut RetryDraft,
         program: ProgramFrom,
-        notes: &mut Vec<String>,
+        notes: &mut Vec<Sentence>,
     ) -> Result<ProgramFrom> {
         let ProgramFrom::Local(path) = &program else { return Ok(program) };
         let inside = tidy_path(path.as_os_str().as_bytes());
@@ -151,9 +160,15 @@ impl Repair {
         let stored = draft.description.inputs.iter().find(|it| it.name == WORKDIR_INPUT);
         match (&self.workdir, &draft.options.start, stored.map(|it| &it.source)) {
             (Some(folder), ..) if is_outside => return Ok(ProgramFrom::Local(folder.join(path))),
-            (Some(folder), ..) => notes.extend(check_program(&folder.join(path))?),
+            (Some(folder), ..) => {
+                notes.extend(check_program(&folder.join(path))?.into_iter().map(Sentence::from))
+            }
             (None, Start::InPlace(folder), _) => {
-                notes.extend(check_program(&Path::new(OsStr::from_bytes(folder)).join(path))?);
+                notes.extend(
+                    check_program(&Path::new(OsStr::from_bytes(folder)).join(path))?
+                        .into_iter()
+                        .map(Sentence::from),
+                );
             }
             (None, Start::Workdir, Some(&InputSource::Tree { tree, length })) => {
                 let folder =
@@ -161,13 +176,14 @@ impl Repair {
                 let Some(path) = folder.filter(|it| it.is_dir()).map(|it| it.join(path)) else {
                     let text =
                         format!("cannot find the job's folder here, which has {}", path.display());
-                    return Err(Error::invalid(text).with_hint("name it with --workdir DIR"));
+                    return Err(Error::invalid(text)
+                        .with_hint(sentence!([workdir], "name it with {workdir} DIR")));
                 };
-                notes.push(format!("the program is taken from {path:?}"));
+                notes.push(format!("the program is taken from {path:?}").into());
                 if is_outside {
                     return Ok(ProgramFrom::Local(path));
                 }
-                notes.extend(check_program(&path)?);
+                notes.extend(check_program(&path)?.into_iter().map(Sentence::from));
                 let pointer = client.put_file_with(&path, &mut |_| {})?.pointer;
                 let edit = (inside.clone(), TreeEdit::Put { pointer, mode: 0o755 });
                 let tree = Pointer { is_tree: true, file: tree, length };
@@ -180,7 +196,7 @@ impl Repair {
 }
 
 /// Treats the placeholders of a new command as a submission does.
-fn resolve_placeholders(draft: &mut RetryDraft) -> Result<Vec<String>> {
+fn resolve_placeholders(draft: &mut RetryDraft) -> Result<Vec<Sentence>> {
     let RetryDraft { description, options, labels, .. } = draft;
     if options.step_plan.is_some() {
         options.quotes_values =
@@ -202,7 +218,7 @@ fn resolve_placeholders(draft: &mut RetryDraft) -> Result<Vec<String>> {
         row_templates: Vec::new(),
         is_prefilled: false,
     };
-    Ok(placeholders::resolve(description, options, &offer)?.texts().to_vec())
+    Ok(placeholders::resolve(description, options, &offer)?.sentences().collect())
 }
 
 fn set_folder(draft: &mut RetryDraft, tree: Pointer) {
@@ -214,28 +230,39 @@ fn set_folder(draft: &mut RetryDraft, tree: Pointer) {
 }
 
 /// Names what the user may have repaired on this machine, and the retry does not take from here.
-fn stored_note(draft: &RetryDraft, repair: &Repair) -> Option<&'static str> {
+fn stored_note(draft: &RetryDraft, repair: &Repair) -> Option<Sentence> {
     let Runtime::Command { program, .. } = &draft.description.runtime else {
-        return Some("the retry runs the stored program");
+        return Some("the retry runs the stored program".into());
     };
     let start = &draft.options.start;
     let is_sent = !matches!(program, Program::Path(_));
     let keeps_folder = *start == Start::Workdir && repair.workdir.is_none();
     Some(match &repair.command {
         Some((ProgramFrom::Local(_), _)) if keeps_folder => {
-            "the other files of the folder are the stored ones; --workdir DIR takes them anew"
+            sentence!(
+                [workdir],
+                "the other files of the folder are the stored ones; {workdir} DIR takes them anew"
+            )
         }
-        Some(_) if keeps_folder => "tasks start in the stored folder; --workdir DIR takes it anew",
+        Some(_) if keeps_folder => {
+            sentence!([workdir], "tasks start in the stored folder; {workdir} DIR takes it anew")
+        }
         Some(_) => return None,
         None if keeps_folder => {
-            "the retry runs the stored program in the stored folder; --workdir DIR takes a repaired one"
+            sentence!(
+                [workdir],
+                "the retry runs the stored program in the stored folder; {workdir} DIR takes a repaired one"
+            )
         }
         None if repair.workdir.is_some() && !is_sent => return None,
         None if *start != Start::Scratch && !is_sent => {
-            "the retry runs the stored command, with the files of its folder as they are now"
+            "the retry runs the stored command, with the files of its folder as they are now".into()
         }
         None => {
-            "the retry runs the stored program; give a repaired one with --script, or as a command: remuda retry JOB -- PROGRAM"
+            sentence!(
+                [script],
+                "the retry runs the stored program; give a repaired one with {script}, or as a command: remuda retry JOB -- PROGRAM"
+            )
         }
     })
 }

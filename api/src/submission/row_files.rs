@@ -169,7 +169,7 @@ impl RowInput {
         let mut report = |so_far| watcher.stored(Transferred::of_folder(so_far));
         let (Pointer { file, .. }, notes) =
             client.put_row_files(rows.into_iter(), job.keeps_links, &mut report)?;
-        notes.iter().take(10).for_each(|text| watcher.note(Code::Upload, text));
+        notes.into_iter().take(10).for_each(|text| watcher.note(Code::Upload, text));
         Ok(file)
     }
 }

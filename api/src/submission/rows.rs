@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use client::{Code, JobTasks, TaskList};
+use proto::sentence;
 
 use crate::command::{Command, Tasks};
 use crate::error::{Error, Result};
@@ -40,9 +41,10 @@ impl Command {
         } else if !matches!(self.tasks, Tasks::One)
             || !self.items.is_empty() && !self.file_patterns.is_empty()
         {
-            return Err(Error::invalid(
-                ":::, --each-file and --param make the tasks, so the job takes no other list",
-            )
+            return Err(Error::invalid(sentence!(
+                [each_file, param],
+                ":::, {each_file} and {param} make the tasks, so the job takes no other list"
+            ))
             .with_hint("put these columns into the table"));
         }
         // Each factor has the fields that it may add to a row.
@@ -60,7 +62,7 @@ impl Command {
             }
         }
         for (name, values) in &self.parameters {
-            let wrong = |why: &str| Error::invalid(format!("--param {name} {why}"));
+            let wrong = |why: &str| Error::invalid(sentence!([param], "{param} {name} {why}"));
             if name.is_empty() || name.contains(['{', '}']) || header.contains(name) {
                 return Err(wrong("needs a name of its own, without braces"));
             } else if values.is_empty() || values.iter().any(|value| value.as_bytes().contains(&0))
@@ -123,7 +125,7 @@ impl Command {
 fn count_of_rows(factors: &[Vec<Vec<u8>>]) -> Result<usize> {
     let too_large = |size: String| {
         Error::invalid(format!("the combinations {size}"))
-            .with_hint("use --array, and let each task compute its values")
+            .with_hint(sentence!([array], "use {array}, and let each task compute its values"))
     };
     let count = factors.iter().try_fold(1_usize, |count, values| count.checked_mul(values.len()));
     let Some(count) = count.filter(|count| *count <= ROWS) else {
@@ -144,9 +146,10 @@ fn count_of_rows(factors: &[Vec<Vec<u8>>]) -> Result<usize> {
 
 /// Fails unless a job has the tasks of one that it follows.
 pub(super) fn check_same_tasks(own: &JobTasks, followed: &JobTasks, name: &str) -> Result<()> {
-    let hint = "leave its own list out: --after-each takes the tasks of that job";
+    let hint =
+        sentence!([after_each], "leave its own list out: {after_each} takes the tasks of that job");
     let wrong = |why: String| {
-        Err(Error::invalid(format!("job {name} has other tasks: {why}")).with_hint(hint))
+        Err(Error::invalid(format!("job {name} has other tasks: {why}")).with_hint(hint.clone()))
     };
     let shown = |(index, line): (u64, Option<&[u8]>)| match line {
         Some(line) => format!("{:?}", String::from_utf8_lossy(line).replace('\0', ",")),

@@ -7,6 +7,7 @@ use client::{ClientError, Code, EarlierJobs, Notes, ReusePlan};
 use node::display::{format_bytes, span};
 use proto::description::{DEFAULT_CPU_MILLI, Options};
 use proto::ids::JobId;
+use proto::sentence::Sentence;
 use proto::status::Reason;
 
 use super::job_plan::JobPlan;
@@ -83,7 +84,7 @@ impl Cluster {
         }
         notes.append(&self.notes_of_reuse(&plan, &command.job));
         self.add_notes_of_cluster(job, &command.job, &mut notes);
-        notes.reword(|text| command.front_end.spell(text));
+        notes.reword(|text| command.front_end.spell(&text).into());
         sent.add(plan);
         let mut job = self.job_with_id(job.to_uuid());
         job.add_notes(&command.notes);
@@ -127,17 +128,15 @@ impl Cluster {
     }
 
     /// Names the options in which an unfinished equal job differs from the wanted one.
-    fn kept_options(&self, job: JobId, wanted: &JobPlan) -> Option<String> {
+    fn kept_options(&self, job: JobId, wanted: &JobPlan) -> Option<Sentence> {
         let whole = self.client().whole(job).ok()?;
         let (full, _) = self.client().describe_fully(whole.newest().id()).ok()?;
         let own = Settings::of(&full.description, &full.options());
         let flags = own.other_limits(&Settings::of(&wanted.settings, &wanted.options));
-        (!flags.is_empty()).then(|| {
-            format!(
-                "it keeps its own --{}; for yours: remuda cancel {job}, and submit again",
-                flags.join(" and --")
-            )
-        })
+        let options = flags.iter().map(|flag| Sentence::option(flag));
+        let list = options.reduce(|list, option| list + " and " + option)?;
+        let advice = format!("; for yours: remuda cancel {job}, and submit again");
+        Some(Sentence::from("it keeps its own ") + list + advice)
     }
 
     /// Adds what the cluster knows about a new job. The job is submitted, so no failure counts.

@@ -3,6 +3,9 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
+use proto::sentence;
+use proto::sentence::Sentence;
+
 use crate::command::{Command, Program};
 use crate::flags::start_of;
 use crate::rows::search_path;
@@ -17,7 +20,7 @@ impl Command {
     /// Returns a note if workers on this machine, whose `PATH` is given, find another program than this shell.
     #[doc(hidden)]
     #[must_use]
-    pub fn note_of_path(&self, path_of_workers: &OsStr) -> Option<String> {
+    pub fn note_of_path(&self, path_of_workers: &OsStr) -> Option<Sentence> {
         let has_own_path = self.image.is_some()
             || self.conda.is_some()
             || self.variables.iter().any(|(name, _)| name == "PATH");
@@ -30,8 +33,9 @@ impl Command {
             // A missing program fails its task, which says so.
             let there = search_path(path_of_workers, name.as_ref())
                 .filter(|there| folder(there) != folder(&here))?;
-            Some(format!(
-                "{name} is {} for tasks, and {} in this shell: --env PATH gives them yours",
+            Some(sentence!(
+                [env],
+                "{name} is {} for tasks, and {} in this shell: {env} PATH gives them yours",
                 there.display(),
                 here.display()
             ))

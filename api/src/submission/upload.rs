@@ -5,6 +5,7 @@ use client::{Client, Extent, InputFrom, TreeEdit, TreeProgress, of_pointer};
 use proto::description::{Input, InputSource, JobDescription, Program, Runtime, WORKDIR_INPUT};
 use proto::ids::JobId;
 use proto::name::Pointer;
+use proto::sentence::Sentence;
 
 use super::inputs::{JobInput, Origin};
 use super::job_plan::{JobPlan, ProgramFrom, Work};
@@ -44,7 +45,7 @@ impl Work {
 
 impl JobPlan {
     /// Measures what an upload would store, and fails in the same cases. Also returns the notes on its folders.
-    pub(crate) fn sizes(&self) -> Result<(Sizes, Vec<String>)> {
+    pub(crate) fn sizes(&self) -> Result<(Sizes, Vec<Sentence>)> {
         let program = match &self.work {
             Work::Command { program: ProgramFrom::Local(path), .. } => Some(Extent::of_path(path)?),
             Work::Command { program: ProgramFrom::Script(script), .. } => {
@@ -76,7 +77,7 @@ impl JobPlan {
         client: &Client,
         job: JobId,
         progress: &mut dyn FnMut(TreeProgress),
-    ) -> Result<(Submission, Vec<String>)> {
+    ) -> Result<(Submission, Vec<Sentence>)> {
         let has_files = matches!(self.work, Work::Command { program: ProgramFrom::Local(_), .. })
             || !self.inputs.is_empty()
             || self.lines.is_some();

@@ -5,6 +5,7 @@ use std::iter::Sum;
 use std::path::Path;
 
 use proto::ids::FileId;
+use proto::sentence::Sentence;
 use proto::tree::{Folder, Node};
 
 use crate::error::ClientError;
@@ -28,7 +29,7 @@ impl Extent {
     pub fn with_options(
         path: &Path,
         options: &FolderOptions,
-        notes: &mut Vec<String>,
+        notes: &mut Vec<Sentence>,
     ) -> Result<Extent, ClientError> {
         let metadata = std::fs::metadata(path);
         let metadata = metadata.map_err(|error| ClientError::file("look at", path, error))?;

@@ -14,6 +14,8 @@ use proto::description::{
     IN_START_FOLDER, JobDescription, Labels, Options, Program, Runtime, SCRIPTS_VARIABLE, Start,
 };
 use proto::ids::FileId;
+use proto::sentence;
+use proto::sentence::Sentence;
 use template::substitute;
 
 use crate::files::source::plan_file;
@@ -183,12 +185,13 @@ impl NamedFiles {
     }
 
     /// Returns the note for a user who gets old results.
-    pub fn caveat(&self) -> Option<String> {
+    pub fn caveat(&self) -> Option<Sentence> {
         let paths = Vec::from_iter(self.outside.iter().map(|it| it.display().to_string()));
         (!paths.is_empty()).then(|| {
-            format!(
+            sentence!(
+                [input, workdir],
                 "the tasks use {}, outside the job. Of such files, only the scripts and programs that the \
-                 command names are compared; --input and --workdir compare all",
+                 command names are compared; {input} and {workdir} compare all",
                 first_few(paths)
             )
         })

@@ -5,6 +5,8 @@ use std::ops::Range;
 
 use proto::ids::{JobId, TaskIndex};
 use proto::messages::checkpoint::{CheckpointEntry, CheckpointQuery};
+use proto::sentence;
+use proto::sentence::Sentence;
 use proto::wire::items_of;
 
 use crate::connection::blocking::Client;
@@ -52,7 +54,7 @@ impl Client {
         &self,
         of: JobId,
         draft: &RetryDraft,
-    ) -> Result<Vec<String>, ClientError> {
+    ) -> Result<Vec<Sentence>, ClientError> {
         let Some(retry) = draft.options.checkpoint.and(draft.description.retry.as_ref()) else {
             return Ok(Vec::new());
         };
@@ -63,15 +65,22 @@ impl Client {
         let usable = all.iter().filter(|saved| saved.is_for(version)).count();
         let others = BTreeSet::from_iter(all.iter().map(|saved| saved.origin)).len() - usable;
         let notes = [
-            (usable, "will go on from a checkpoint; --fresh starts from nothing"),
+            (
+                usable,
+                sentence!([fresh], "will go on from a checkpoint; {fresh} starts from nothing"),
+            ),
             (
                 others,
-                "will start fresh, and not from a checkpoint: the program, arguments, variables or \
-                 folder differ, or it is from before --fresh; see --keep-checkpoints",
+                sentence!(
+                    [fresh],
+                    "will start fresh, and not from a checkpoint: the program, arguments, variables or \
+                 folder differ, or it is from before {fresh}; see --keep-checkpoints"
+                ),
             ),
         ];
-        let note =
-            |(count, text)| format!("{count} {} {text}", if count == 1 { "task" } else { "tasks" });
+        let note = |(count, text): (usize, Sentence)| {
+            Sentence::from(format!("{count} {} ", if count == 1 { "task" } else { "tasks" })) + text
+        };
         Ok(notes.into_iter().filter(|(count, _)| *count > 0).map(note).collect())
     }
 }

@@ -13,6 +13,8 @@ use proto::ids::{FileId, JobId};
 use proto::limits;
 use proto::messages::job::JobDescribe;
 use proto::messages::part::RetryTasks;
+use proto::sentence;
+use proto::sentence::Sentence;
 use proto::status::{ErrorCode, TaskState};
 
 use crate::connection::blocking::Client;
@@ -29,12 +31,21 @@ const RANGES: usize = 400_000;
 
 const _: () = assert!(10 * RANGES < limits::DESCRIPTION_FILE_BYTES);
 
-/// The warning for `--in-place --only-changed`.
-pub const EARLIER_FILES: &str = "with --in-place, --only-changed leaves out the files of \
-                                        an earlier attempt, unless the task writes them again";
+/// Returns the warning for `--in-place --only-changed`.
+#[must_use]
+pub fn note_of_earlier_files() -> Sentence {
+    sentence!(
+        [in_place, only_changed],
+        "with {in_place}, {only_changed} leaves out the files of an earlier attempt, unless the task writes them again"
+    )
+}
 
-const OPEN_RETRY: &str = "an earlier retry goes on, so two attempts may write into the folder of \
-                          --in-place at once: cancel one of the retries";
+fn note_of_open_retry() -> Sentence {
+    sentence!(
+        [in_place],
+        "an earlier retry goes on, so two attempts may write into the folder of {in_place} at once: cancel one of the retries"
+    )
+}
 
 /// A job that retries tasks of another job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +64,7 @@ pub struct RetryDraft {
     /// The further settings.
     pub options: Options,
     /// Remarks for the user.
-    pub notes: Vec<String>,
+    pub notes: Vec<Sentence>,
     pub script: Vec<u8>,
     pub labels: Labels,
     first: JobId,
@@ -165,14 +176,14 @@ impl Client {
         description.replica_count = description.replica_count.min(limits::REPLICAS as u8);
         let mut labels = self.labels(whole.newest().id())?;
         labels.version = 0;
-        let mut notes = self.moved_inputs(&options);
+        let mut notes = Vec::from_iter(self.moved_inputs(&options).into_iter().map(Sentence::from));
         notes.extend(is_repeated.then(|| {
             "some of these tasks were retried before; the first done outcome of each counts".into()
         }));
         if matches!(options.start, Start::InPlace(_)) {
             let has_open_retry = all.parts()[1..].iter().any(|part| !part.summary.state.is_final());
-            notes.extend((is_repeated && has_open_retry).then(|| OPEN_RETRY.into()));
-            notes.extend(options.keeps_only_changed.then(|| EARLIER_FILES.into()));
+            notes.extend((is_repeated && has_open_retry).then(note_of_open_retry));
+            notes.extend(options.keeps_only_changed.then(note_of_earlier_files));
         }
         Ok(Some(RetryDraft {
             notes,

@@ -10,6 +10,7 @@ use proto::ids::{FileId, JobId};
 use proto::limits;
 use proto::messages::job::JobSubmit;
 use proto::name::Pointer;
+use proto::sentence::Sentence;
 use proto::status::RootKind;
 use proto::tree::Folder;
 use proto::wire::WireUuid;
@@ -48,7 +49,7 @@ impl Client {
         &self,
         from: &InputFrom,
         options: &FolderOptions,
-        so_far: &mut (TreeProgress, Vec<String>),
+        so_far: &mut (TreeProgress, Vec<Sentence>),
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<InputSource, ClientError> {
         match from.clone() {
@@ -84,7 +85,7 @@ impl Client {
         &self,
         path: &Path,
         options: &FolderOptions,
-        (so_far, notes): &mut (TreeProgress, Vec<String>),
+        (so_far, notes): &mut (TreeProgress, Vec<Sentence>),
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<InputSource, ClientError> {
         let metadata = std::fs::metadata(path);

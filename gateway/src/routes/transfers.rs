@@ -4,7 +4,7 @@
 
 use node::clock::Clock;
 use remuda::remote::{Watcher, credentials};
-use remuda::{FrontEnd, NoteKind, Notes, Upload, Uuid};
+use remuda::{FrontEnd, NoteKind, Notes, Sentence, Upload, Uuid};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -80,8 +80,8 @@ impl Waiter {
 }
 
 impl Watcher for Waiter {
-    fn note(&mut self, code: remuda::Code, text: &str) {
-        self.notes.push_as(NoteKind::Transfer, code, [FrontEnd::Http.spell(text)]);
+    fn note(&mut self, code: remuda::Code, text: Sentence) {
+        self.notes.push_as(NoteKind::Transfer, code, [FrontEnd::Http.spell(&text)]);
     }
 
     fn has_left(&self) -> bool {

@@ -10,6 +10,8 @@ use crate::description::{
     Options, Program, Runtime, Start,
 };
 use crate::ids::{FileId, TaskIndex};
+use crate::sentence;
+use crate::sentence::Sentence;
 use crate::time::Duration;
 use crate::{limits, secret};
 
@@ -30,13 +32,23 @@ const REPLICAS_MAX: u8 = 9;
 
 /// Why a description cannot be accepted, as a sentence for its author.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Invalid(String, Option<String>);
+pub struct Invalid(Sentence, Option<String>);
 
 impl Invalid {
     /// Creates an error with a hint on how to fix it.
     #[must_use]
     pub fn new(text: String, hint: impl Into<String>) -> Invalid {
-        Invalid(text, Some(hint.into()))
+        Invalid(text.into(), Some(hint.into()))
+    }
+
+    fn without_hint(text: impl Into<Sentence>) -> Invalid {
+        Invalid(text.into(), None)
+    }
+
+    /// Returns what is wrong.
+    #[must_use]
+    pub fn sentence(&self) -> &Sentence {
+        &self.0
     }
 
     /// Returns a hint on how to fix the problem, if the message does not include one.
@@ -56,9 +68,14 @@ impl std::error::Error for Invalid {}
 
 /// Returns an [`Invalid`] error with the formatted message unless the condition holds.
 macro_rules! demand {
+    ($condition:expr, [$($option:ident),+], $($sentence:tt)+) => {
+        if !$condition {
+            return Err(Invalid::without_hint(sentence!([$($option),+], $($sentence)+)));
+        }
+    };
     ($condition:expr, $($sentence:tt)+) => {
         if !$condition {
-            return Err(Invalid(format!($($sentence)+), None));
+            return Err(Invalid::without_hint(format!($($sentence)+)));
         }
     };
 }
@@ -67,17 +84,14 @@ impl FullDescription {
     /// Checks that this version knows every setting and that the description is valid.
     pub fn validate(&self) -> Result<(), Invalid> {
         if let Some(number) = self.settings.unknown() {
-            return Err(Invalid(
-                format!(
-                    "the job has setting {number}, which this version of Remuda does not know: upgrade \
+            return Err(Invalid::without_hint(format!(
+                "the job has setting {number}, which this version of Remuda does not know: upgrade \
                  the cluster"
-                ),
-                None,
-            ));
+            )));
         }
         let options = self.settings.options();
         let options =
-            options.ok_or_else(|| Invalid("a setting of the job is damaged".into(), None))?;
+            options.ok_or_else(|| Invalid::without_hint("a setting of the job is damaged"))?;
         self.description.validate()?;
         options.validate(&self.description)
     }
@@ -93,18 +107,19 @@ impl Options {
             limits::AWAITED_JOBS
         );
         for (name, most) in &self.at_most {
-            demand!(*most > 0, "--at-most 0 would let no task run: use --hold");
+            demand!(*most > 0, [at_most, hold], "{at_most} 0 would let no task run: use {hold}");
             demand!(
                 name.is_empty() || is_resource_name(name),
                 "{name:?} is not a valid name for a limit: use letters, digits and - _ . /"
             );
         }
         let names = self.at_most.iter().map(|(name, _)| name).collect::<BTreeSet<_>>();
-        demand!(names.len() == self.at_most.len(), "--at-most sets one limit twice");
+        demand!(names.len() == self.at_most.len(), [at_most], "{at_most} sets one limit twice");
         demand!(
             self.second_memory_bytes == 0
                 || (1..self.second_memory_bytes).contains(&description.memory_bytes),
-            "the second size of --mem must be above the first, as in 4G,32G"
+            [mem],
+            "the second size of {mem} must be above the first, as in 4G,32G"
         );
         if let Some(path) = &self.mirrored {
             let is_inside = !path.starts_with(b"/")
@@ -113,46 +128,59 @@ impl Options {
                 is_inside && self.start == Start::Workdir && !description.writable_inputs,
                 "tasks must start inside the mirrored folder"
             );
-            demand!(self.checkpoint.is_none(), "--checkpoint needs a job of `remuda submit`");
+            demand!(
+                self.checkpoint.is_none(),
+                [checkpoint],
+                "{checkpoint} needs a job of `remuda submit`"
+            );
         }
         if self.checkpoint.is_some() {
             demand!(
                 !matches!(self.start, Start::InPlace(_)),
-                "--checkpoint cannot save the folder of --in-place, which tasks share: use --workdir"
+                [checkpoint, in_place, workdir],
+                "{checkpoint} cannot save the folder of {in_place}, which tasks share: use {workdir}"
             );
             demand!(
                 !description.writable_inputs,
-                "--checkpoint does not save --writable-inputs: copy them into the working folder"
+                [checkpoint, writable_inputs],
+                "{checkpoint} does not save {writable_inputs}: copy them into the working folder"
             );
         }
         demand!(
             self.batch_size == 0 || self.duplicate_after == 0 && self.checkpoint.is_none(),
-            "--duplicate-after and --checkpoint are for single tasks, and not for batches"
+            [duplicate_after, checkpoint],
+            "{duplicate_after} and {checkpoint} are for single tasks, and not for batches"
         );
         demand!(
             !self.autosaves || self.checkpoint.is_some_and(|interval| interval.as_micros() > 0),
-            "--autosave needs an interval, such as --checkpoint 10m"
+            [autosave, checkpoint],
+            "{autosave} needs an interval, such as {checkpoint} 10m"
         );
         demand!(
             !self.is_preemptible || self.batch_size == 0,
-            "--preemptible is for single tasks, and not for batches"
+            [preemptible],
+            "{preemptible} is for single tasks, and not for batches"
         );
         demand!(
             self.retry_delay.is_none() || description.retries > 0,
-            "--retry-delay needs --retries"
+            [retry_delay, retries],
+            "{retry_delay} needs {retries}"
         );
         if self.duplicate_after > 0 {
             demand!(
                 self.duplicate_after > 1,
-                "--duplicate-after 1 would run half of all tasks twice"
+                [duplicate_after],
+                "{duplicate_after} 1 would run half of all tasks twice"
             );
             demand!(
                 self.at_most.is_empty(),
-                "--duplicate-after starts more tasks than --at-most allows: leave one of them out"
+                [duplicate_after, at_most],
+                "{duplicate_after} starts more tasks than {at_most} allows: leave one of them out"
             );
             demand!(
                 !matches!(self.start, Start::InPlace(_)),
-                "with --duplicate-after, two attempts would write into the folder of --in-place: use --workdir"
+                [duplicate_after, in_place, workdir],
+                "with {duplicate_after}, two attempts would write into the folder of {in_place}: use {workdir}"
             );
         }
         demand!(
@@ -166,7 +194,7 @@ impl Options {
             "calls take files as arguments, and have no inputs"
         );
         for name in &self.secrets {
-            secret::check_name(name).map_err(|rule| Invalid(rule.to_owned(), None))?;
+            secret::check_name(name).map_err(Invalid::without_hint)?;
             demand!(
                 self.is_transfer || !name.contains("://"),
                 "the secret {name} is for transfers, which find it themselves: leave it out"
@@ -181,7 +209,8 @@ impl Options {
         if let Start::InPlace(path) = &self.start {
             demand!(
                 path.starts_with(b"/") && !path.contains(&0),
-                "the folder of --in-place is not an absolute path"
+                [in_place],
+                "the folder of {in_place} is not an absolute path"
             );
         }
         demand!(
@@ -234,7 +263,8 @@ impl JobDescription {
         if let Some(Lines { text_length, .. }) = self.lines {
             demand!(
                 text_length <= limits::FILE_BYTES,
-                "the file of --each-line is longer than a file may be"
+                [each_line],
+                "the file of {each_line} is longer than a file may be"
             );
         }
         if let Some(retry) = &self.retry {
@@ -296,15 +326,17 @@ impl JobDescription {
             }
             demand!(
                 bytes <= MOST,
+                [input],
                 "argument {number} has {bytes} bytes{with}, and Linux takes {MOST}: pass it as a \
-                 file with --input"
+                 file with {input}"
             );
         }
         for (name, value) in &self.environment {
             demand!(
                 name.len() + "=".len() + value.len() <= MOST,
+                [input],
                 "the environment variable {name:.80} is longer than the {MOST} bytes that Linux \
-                 takes: pass it as a file with --input"
+                 takes: pass it as a file with {input}"
             );
         }
         Ok(())

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use client::Code;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
 use node::clock::Clock;
+use proto::sentence::Sentence;
 use proto::time::{Duration, Instant};
 use remuda::Transferred;
 
@@ -141,9 +142,9 @@ impl remuda::remote::Watcher for RemoteBar {
         self.1.show(so_far);
     }
 
-    fn note(&mut self, code: Code, text: &str) {
+    fn note(&mut self, code: Code, text: Sentence) {
         self.0 = None;
-        super::notes::note(code, text);
+        super::notes::note(code, &text);
     }
 }
 

@@ -132,7 +132,7 @@ impl CommandRuntime {
         let invocation = setup.invocation(context, task, folder, view);
         let mut command = invocation.command()?;
         if self.program.differs(task.spec, &command.program) {
-            notes.push(Code::ChangedProgram, [CHANGED_PROGRAM.into()]);
+            notes.push(Code::ChangedProgram, [CHANGED_PROGRAM]);
         }
         command.environment.extend(end_variable(context, task, cancel));
         let mut enclosed = invocation.enclose(&mut command);

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use proto::ids::FileId;
 use proto::limits::INLINE_FOLDER_BYTES;
 use proto::name::Pointer;
+use proto::sentence::Sentence;
 use proto::tree::{EncodedTree, Folder, MAGIC, Node, TreeFile};
 
 use super::walk::{FolderOptions, Links, Visitor, walk};
@@ -73,7 +74,7 @@ impl Client {
         path: &Path,
         options: &FolderOptions,
         progress: &mut dyn FnMut(TreeProgress),
-    ) -> Result<(Stored, Vec<String>), ClientError> {
+    ) -> Result<(Stored, Vec<Sentence>), ClientError> {
         self.put_tree_naming(path, options, progress, &mut Vec::new())
     }
 
@@ -84,7 +85,7 @@ impl Client {
         options: &FolderOptions,
         progress: &mut dyn FnMut(TreeProgress),
         left_out: &mut Vec<PathBuf>,
-    ) -> Result<(Stored, Vec<String>), ClientError> {
+    ) -> Result<(Stored, Vec<Sentence>), ClientError> {
         let mut storing = TreeUpload::new(self, progress);
         storing.may_change = options.included.iter().map(|inside| path.join(inside)).collect();
         let (root, notes) = walk(path, options, &mut storing)?;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use proto::flow::StoredFile;
 use proto::name::Pointer;
+use proto::sentence::Sentence;
 use proto::tree::{Entry, Folder, Node};
 
 use super::TreeProgress;
@@ -34,7 +35,7 @@ impl Client {
         rows: impl Iterator<Item = (u64, Option<RowFile>)>,
         keeps_links: bool,
         progress: &mut dyn FnMut(TreeProgress),
-    ) -> Result<(Pointer, Vec<String>), ClientError> {
+    ) -> Result<(Pointer, Vec<Sentence>), ClientError> {
         let links = if keeps_links { Links::Keep } else { Links::FollowOutside };
         let options = FolderOptions { links, ..FolderOptions::default() };
         let mut storing = TreeUpload::new(self, progress);
@@ -66,7 +67,7 @@ impl Client {
         &self,
         files: Vec<RowFile>,
         progress: &mut dyn FnMut(TreeProgress),
-    ) -> Result<(Vec<StoredFile>, Vec<String>), ClientError> {
+    ) -> Result<(Vec<StoredFile>, Vec<Sentence>), ClientError> {
         let options = FolderOptions { links: Links::FollowOutside, ..FolderOptions::default() };
         let mut storing = TreeUpload::new(self, progress);
         let mut notes = Vec::new();
@@ -95,7 +96,7 @@ fn entry_of(
     file: RowFile,
     options: &FolderOptions,
     storing: &mut TreeUpload<'_>,
-    notes: &mut Vec<String>,
+    notes: &mut Vec<Sentence>,
 ) -> Result<Entry, ClientError> {
     match file {
         RowFile::Local(path) => local_entry(&path, options, storing, notes),
@@ -112,7 +113,7 @@ fn local_entry(
     path: &Path,
     options: &FolderOptions,
     storing: &mut TreeUpload<'_>,
-    notes: &mut Vec<String>,
+    notes: &mut Vec<Sentence>,
 ) -> Result<Entry, ClientError> {
     let failed = |error| ClientError::file("look at", path, error);
     let metadata = path.metadata().map_err(failed)?;

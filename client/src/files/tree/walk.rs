@@ -12,6 +12,8 @@ use std::path::{Component, Path, PathBuf};
 use node::keys::{holds_keys, holds_keys_with, open_regular};
 use node::private_keys::{has_private_key, is_key_folder};
 use proto::ids::FileId;
+use proto::sentence;
+use proto::sentence::Sentence;
 use proto::tree::{Entry, Folder, ModificationTime, Node};
 
 use super::deeper;
@@ -75,7 +77,7 @@ pub(crate) fn walk(
     path: &Path,
     options: &FolderOptions,
     visitor: &mut dyn Visitor,
-) -> Result<(Folder, Vec<String>), ClientError> {
+) -> Result<(Folder, Vec<Sentence>), ClientError> {
     let real = path.canonicalize().map_err(|it| ClientError::file("list", path, it))?;
     if holds_keys(&real) {
         let why =
@@ -83,7 +85,7 @@ pub(crate) fn walk(
         return Err(ClientError::file("store", path, std::io::Error::other(why)));
     }
     if let Some(missing) = options.included.iter().find(|inside| !is_entry_of(&real, inside)) {
-        let why = "--include needs a path inside the folder of --workdir, relative to that";
+        let why = "it must be a path inside the working folder, relative to that";
         return Err(ClientError::file("include", missing, std::io::Error::other(why)));
     }
     let roots = vec![Root { real: real.clone(), inside: PathBuf::new(), link: None }];
@@ -100,22 +102,29 @@ pub(crate) fn walk(
         walk.folder(&EntryPaths { path: path.to_owned(), real, inside: PathBuf::new() }, 1)?;
     let mut notes = walk.odd;
     if walk.odd_count > NAMED {
-        notes.push(format!(
-            "{} more entries of {} were left out or stay links",
-            walk.odd_count - NAMED,
-            path.display()
-        ));
+        notes.push(
+            format!(
+                "{} more entries of {} were left out or stay links",
+                walk.odd_count - NAMED,
+                path.display()
+            )
+            .into(),
+        );
     }
     if !walk.kept.is_empty() {
         walk.kept.sort();
         let paths = node::text::first_few(walk.kept);
-        notes.push(format!("hidden entries and keys stay here; --include sends one: {paths}"));
+        notes.push(sentence!(
+            [include],
+            "hidden entries and keys stay here; {include} sends one: {paths}"
+        ));
     }
     let (count, bytes) = walk.followed;
     if count > 0 {
         let links = if count == 1 { "1 link".to_owned() } else { format!("{count} links") };
-        notes.push(format!(
-            "followed {links} in {} and took the targets, {bytes} bytes; --keep-links keeps links",
+        notes.push(sentence!(
+            [keep_links],
+            "followed {links} in {} and took the targets, {bytes} bytes; {keep_links} keeps links",
             path.display()
         ));
     }
@@ -148,7 +157,7 @@ struct Walk<'a> {
     /// The hidden entries and keys that a working folder has left out.
     kept: Vec<String>,
     roots: Vec<Root>,
-    odd: Vec<String>,
+    odd: Vec<Sentence>,
     odd_count: usize,
     /// The number of followed links, and the total size of their targets.
     followed: (u64, u64),
@@ -318,7 +327,7 @@ impl Walk<'_> {
     fn note(&mut self, at: &EntryPaths, text: &str) {
         self.odd_count += 1;
         if self.odd_count <= NAMED {
-            self.odd.push(format!("{} {text}", at.path.display()));
+            self.odd.push(format!("{} {text}", at.path.display()).into());
         }
     }
 }
