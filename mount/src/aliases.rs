@@ -5,6 +5,9 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
+use proto::ids::FileId;
+use proto::tree::ModificationTime;
+
 use crate::logic::inputs::{Leaf, tree_of_leaves};
 use crate::logic::tree::{EntryKind, Tree};
 
@@ -17,15 +20,36 @@ pub struct Aliases {
     originals: Vec<File>,
 }
 
+/// What an alias shows.
+#[derive(Clone, Copy, Debug)]
+pub enum Original<'a> {
+    Path(&'a Path),
+    /// A file whose lock nobody shares. This saves a request of the kernel for each name in its path.
+    File {
+        file: FileId,
+        length: u64,
+        mode: u16,
+        modified: Option<ModificationTime>,
+    },
+}
+
 impl Aliases {
-    /// Takes each name with the path of its original.
+    /// Takes each name with its original.
     ///
     /// # Errors
     /// Fails if an original cannot be opened, or a name is invalid.
-    pub fn open(entries: &[(&str, &Path)]) -> io::Result<Aliases> {
+    pub fn open(entries: &[(&str, Original<'_>)]) -> io::Result<Aliases> {
         let mut originals = Vec::new();
         let mut leaves = Vec::new();
-        for (name, path) in entries {
+        for (name, original) in entries {
+            let path = match *original {
+                Original::Path(path) => path,
+                Original::File { file, length, mode, modified } => {
+                    let what = EntryKind::File { file, length };
+                    leaves.push((*name, Leaf { mode, modified, what }));
+                    continue;
+                }
+            };
             let flags = libc::O_PATH | libc::O_NOFOLLOW;
             let original = File::options().read(true).custom_flags(flags).open(path)?;
             let found = original.metadata()?;

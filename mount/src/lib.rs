@@ -43,7 +43,7 @@ mod thread_pool;
 mod view;
 mod watchdog;
 
-pub use crate::aliases::Aliases;
+pub use crate::aliases::{Aliases, Original};
 pub use crate::cache::CacheError;
 pub use crate::cache_access::CacheAccess;
 pub use crate::counters::MountCounters;

@@ -153,7 +153,7 @@ impl Setup {
         {
             old.retain(|name, _| unchanged.contains(name));
         }
-        let mount = stage.has_layer().then(|| folder.path()).or(view.map(|view| &*view.inputs));
+        let mount = stage.has_mount().then(|| folder.path()).or(view.map(|view| &*view.inputs));
         Ok(Setup {
             places,
             arguments,

@@ -110,8 +110,13 @@ impl Stage {
     }
 
     /// Returns true if the task may have a mount of its own.
+    pub(super) fn has_mount(&self) -> bool {
+        self.has_layer() || !self.mounts.is_empty()
+    }
+
+    /// Returns true if the task may write into an overlay. Other mounts leave only their empty mount points.
     pub(super) fn has_layer(&self) -> bool {
-        self.layer.is_some() || !self.mounts.is_empty() || self.sources.mirror.is_some()
+        self.layer.is_some() || self.sources.mirror.is_some()
     }
 
     /// Records what matches the patterns before the task starts, for `--only-changed`.

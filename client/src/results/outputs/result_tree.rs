@@ -31,6 +31,7 @@ const HELD_BYTES: usize = 16 << 20;
 #[derive(Debug, Default)]
 pub struct ResultTree {
     root: (FileId, u64),
+    selected_file: Option<Entry>,
     blocks: BTreeMap<BlockId, Block>,
     held_bytes: usize,
     reader: Option<Arc<ResultReader>>,
@@ -55,10 +56,12 @@ impl ResultTree {
         let mut tree = ResultTree::default();
         let mut node = |content: &OutputContent| Ok(tree.node(content, None));
         let folder = folder_of(&selection.outputs, (Modes::ReadOnly, Some(modified)), &mut node)?;
-        if selection.times.is_empty() {
-            return tree.with_root(&folder);
+        let times = &selection.times;
+        let folder = if times.is_empty() { folder } else { with_times(&folder, b"", times)? };
+        if selection.is_file {
+            tree.selected_file = folder.entries().first().cloned();
         }
-        tree.with_root(&with_times(&folder, b"", &selection.times)?)
+        tree.with_root(&folder)
     }
 
     /// Builds a folder for each task that is done, and also returns those tasks. It reads
@@ -88,6 +91,12 @@ impl ResultTree {
     #[must_use]
     pub fn root(&self) -> (FileId, u64) {
         self.root
+    }
+
+    /// Returns the root's entry, if a single file was selected.
+    #[must_use]
+    pub fn selected_file(&self) -> Option<&Entry> {
+        self.selected_file.as_ref()
     }
 
     /// Returns true if [`ResultTree::block`] gives this block.

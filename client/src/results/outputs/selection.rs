@@ -23,7 +23,7 @@ use crate::results::output_paths::{OutputAt, output_path};
 #[derive(Clone, Debug)]
 pub struct Selection {
     pub(super) outputs: Vec<Output>,
-    is_file: bool,
+    pub(super) is_file: bool,
     /// The files that have times of their own in a mount.
     pub(super) times: TimesByPath,
 }

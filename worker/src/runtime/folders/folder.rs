@@ -326,7 +326,7 @@ impl TaskFolder {
     }
 
     /// Cleans up after the outputs were collected. Returns the folder if it is like a new one, and
-    /// otherwise removes it. `change` is `None` if a process or a mount of the task may remain.
+    /// otherwise removes it. `change` is `None` if a process or an overlay of the task may remain.
     pub(crate) fn clear(mut self, change: Option<FolderChange>) -> io::Result<Option<TaskFolder>> {
         let change = if !self.has_given_stream && !self.has_checkpoints { change } else { None };
         let is_clean = match change {

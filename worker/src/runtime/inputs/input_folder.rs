@@ -43,7 +43,7 @@ impl InputFolder<'_> {
         // The worker owns this folder, so that no other task can redirect what is in it.
         let on_disk = folder.path().join(FOR_INPUTS[0]);
         let path = if all.iter().all(|input| provider.is_in_mount(&input.path)) {
-            let aliases = provider.show_aliases(&all)?;
+            let aliases = provider.show_aliases(&all, self.mounted)?;
             let path = aliases.path.clone();
             self.mounted.push(aliases);
             path
