@@ -421,6 +421,10 @@ impl Settings {
         }
     }
 
+    pub(super) fn first(&self) -> Option<u16> {
+        self.0.first().map(|(number, _)| *number)
+    }
+
     /// Returns the first setting number that this version does not support.
     pub(super) fn unknown(&self) -> Option<u16> {
         self.0.iter().map(|(number, _)| *number).find(|number| !KNOWN.contains(number))

@@ -80,15 +80,22 @@ macro_rules! demand {
     };
 }
 
+fn unknown_setting(number: u16) -> Invalid {
+    Invalid::without_hint(format!(
+        "the job has setting {number}, which this version of Remuda does not know: upgrade the cluster"
+    ))
+}
+
 impl FullDescription {
+    /// Refuses the settings that came after a data format, as the release with that format does.
+    pub fn check_format(&self, format: u32) -> Result<(), Invalid> {
+        let later = self.settings.clone().since_format(format + 1);
+        later.first().map_or(Ok(()), |number| Err(unknown_setting(number)))
+    }
+
     /// Checks that this version knows every setting and that the description is valid.
     pub fn validate(&self) -> Result<(), Invalid> {
-        if let Some(number) = self.settings.unknown() {
-            return Err(Invalid::without_hint(format!(
-                "the job has setting {number}, which this version of Remuda does not know: upgrade \
-                 the cluster"
-            )));
-        }
+        self.settings.unknown().map_or(Ok(()), |number| Err(unknown_setting(number)))?;
         let options = self.settings.options();
         let options =
             options.ok_or_else(|| Invalid::without_hint("a setting of the job is damaged"))?;

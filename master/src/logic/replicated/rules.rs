@@ -2,6 +2,7 @@
 //!
 //! An upgrade writes no snapshot, so a master may still replay entries of any format. It must reach the
 //! state whose digest the log holds, or it halts. So `apply` follows a rule only from its format on.
+//! The text of a refusal is state too, because sessions remember their replies.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {

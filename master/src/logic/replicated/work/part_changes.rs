@@ -29,6 +29,10 @@ use crate::logic::replicated::people::access_changes::text;
 /// The most pairs of a job and a name under which it was reused.
 const REUSES: usize = 200_000;
 
+/// A `reuse_submit` is logged before its job is checked, so a later release replays those that an earlier one
+/// has refused for a new setting. The releases up to this format took all their settings in any format.
+const LAST_UNCHECKED_FORMAT: u32 = 5;
+
 pub(crate) fn submit(record: &Record<'_>) -> Result<Change, RecordError> {
     let (outer, [inner, ranges]) = record.open::<ReuseSubmit, 2>()?;
     let (submit, canonical) = canonical(&Record::first(inner)?)?;
@@ -40,18 +44,21 @@ pub(crate) fn submit(record: &Record<'_>) -> Result<Change, RecordError> {
     if !is_valid {
         return Err(RecordError::Part { message_type: record.message_type(), part: "runs" });
     }
-    Ok(Box::new(move |cluster, entry| match Submission::check_new(&canonical) {
-        Ok(submission) if submission.retried().is_some() => {
-            Output::refused(ErrorCode::Invalid, "a retry reuses no tasks")
+    Ok(Box::new(move |cluster, entry| {
+        let format = cluster.format.max(LAST_UNCHECKED_FORMAT);
+        match Submission::check_new_in(&canonical, format) {
+            Ok(submission) if submission.retried().is_some() => {
+                Output::refused(ErrorCode::Invalid, "a retry reuses no tasks")
+            }
+            Ok(_) => cluster.submit(
+                submit.job_uuid.into(),
+                &canonical,
+                submit.stored_round,
+                Some((&outer, &ranges)),
+                &entry,
+            ),
+            Err(refusal) => refusal,
         }
-        Ok(_) => cluster.submit(
-            submit.job_uuid.into(),
-            &canonical,
-            submit.stored_round,
-            Some((&outer, &ranges)),
-            &entry,
-        ),
-        Err(refusal) => refusal,
     }))
 }
 

@@ -73,7 +73,12 @@ impl<'a> Submission<'a> {
     /// # Errors
     /// Returns the refusal to send to the client.
     pub fn check_new(record: &'a [u8]) -> Result<Submission<'a>, Output> {
-        let submission = Submission::check(record)?;
+        Submission::check_new_in(record, proto::FORMAT)
+    }
+
+    /// Works like [`Submission::check_new`] in the release with this data format.
+    pub(crate) fn check_new_in(record: &'a [u8], format: u32) -> Result<Submission<'a>, Output> {
+        let submission = Submission::check_in(record, format)?;
         submission.full.description.check_replicas().map_err(|error| invalid(error.to_string()))?;
         Ok(submission)
     }
@@ -83,6 +88,10 @@ impl<'a> Submission<'a> {
     /// # Errors
     /// Returns the refusal to send to the client.
     pub fn check(record: &'a [u8]) -> Result<Submission<'a>, Output> {
+        Submission::check_in(record, proto::FORMAT)
+    }
+
+    fn check_in(record: &'a [u8], format: u32) -> Result<Submission<'a>, Output> {
         let malformed = |text: String| Output::refused(ErrorCode::Malformed, text);
         let mut records = Records::of(record);
         let parsed = match (records.next(), records.next()) {
@@ -116,7 +125,9 @@ impl<'a> Submission<'a> {
         }
         let full =
             FullDescription::decode(description).map_err(|error| invalid(error.to_string()))?;
-        full.validate().map_err(|error| invalid(error.to_string()))?;
+        full.check_format(format)
+            .and_then(|()| full.validate())
+            .map_err(|error| invalid(error.to_string()))?;
         let description = &full.description;
         if matches!(description.runtime, Runtime::Merge { .. } | Runtime::LiveSet { .. }) {
             return Err(invalid("only the masters' own jobs fold segments and mark blocks".into()));

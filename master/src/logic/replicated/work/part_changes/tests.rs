@@ -304,3 +304,31 @@ fn a_released_job_goes_only_when_all_its_readers_have_succeeded() {
         assert_eq!(masters.pass(1), left);
     }
 }
+
+#[test]
+fn a_reusing_job_that_format_5_has_refused_stays_refused_in_a_replay() {
+    let mut options = Options::default();
+    options.quotes_values = true;
+    let job = FullDescription::new(JobDescription::new(Runtime::Noop(Noop::default())), &options);
+    let submit = JobSubmit {
+        job_uuid: JobId(1).to_wire(),
+        task_count: 1,
+        program_kind: ProgramKind::Described.to_wire(),
+        ..JobSubmit::default()
+    };
+    let inner = encode(&submit, &[b"", b"", &job.encode().unwrap()]);
+    let record = encode(&ReuseSubmit::default(), &[&inner, b""]);
+    let apply = |format| {
+        let mut cluster = Cluster::founded();
+        cluster.format = format;
+        let index = cluster.applied.next();
+        let key = RequestKey { client: NodeId(1), request: RequestId(1), session_index: index };
+        let change = ClientChange::Message { record: record.clone() };
+        (cluster.apply(index, 1, Command::Client(key, change)), cluster.jobs.len())
+    };
+    // The digest of the state covers this text, which is that of 0.5.0.
+    let text =
+        "the job has setting 36, which this version of Remuda does not know: upgrade the cluster";
+    assert_eq!(apply(5), (Output::refused(ErrorCode::Invalid, text), 0));
+    assert_eq!(apply(6).1, 1);
+}
