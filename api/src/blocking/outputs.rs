@@ -191,7 +191,7 @@ fn no_files(to: &Path, depth: usize) -> Option<String> {
             _ => has_file(&entry.path(), depth - 1),
         })
     }
-    let text = "no task left a file: files are kept in $REMUDA_OUTPUTS, or by --output";
+    let text = "no task left a file in its working folder or in $REMUDA_OUTPUTS";
     (!has_file(to, depth)).then(|| text.to_owned())
 }
 

@@ -117,6 +117,7 @@ impl JobOutputsInput {
                 selection.path_in(name.as_ref()),
             )
         };
+        self.omission = self.note_of_withheld(&cut);
         (self.tree, self.shared) =
             (Some((name.to_owned(), Arc::new(tree))), Some((at, cut.note())));
         Ok(tasks)
@@ -134,6 +135,7 @@ impl JobOutputsInput {
         let fetched = self.client.get_results_with(whole, path, to, &mut cut);
         let (at, size) = fetched.map_err(|error| refused(&self.client, &self.input, &error))?;
         (fetch.reserve)(size.bytes)?;
+        self.omission = self.note_of_withheld(&cut);
         self.shared = Some((at, cut.note()));
         let names = fs::read_dir(to).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         let names = names.map_err(|error| fetch.trouble(&error))?;
@@ -201,6 +203,9 @@ impl JobOutputsInput {
                 let mounted = self.provide(&selection, to, modified, provider)?;
                 let folder = mounted.as_ref().map_or_else(|| to.to_owned(), |it| it.path.clone());
                 shown.extend(mounted);
+                if reader.0 == TaskIndex(0) {
+                    notes.extend(self.note_of_withheld(&cut));
+                }
                 (selection.path_in(&folder), cut.note())
             }
         };
@@ -215,6 +220,10 @@ impl JobOutputsInput {
             notes.extend(self.omission.clone());
         }
         Ok(NamedPath { name, path: at })
+    }
+
+    fn note_of_withheld(&self, cut: &CutStreams) -> Option<String> {
+        Some(format!("in the input {:?}, {}", self.input.name, cut.note_of_withheld()?))
     }
 
     /// Returns what one task reads of an input that is not shared.

@@ -5,6 +5,7 @@ use std::ops::Range;
 use proto::segment::Output;
 use proto::status::OutputKind;
 
+use super::left_files::TaskFiles;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::WholeJob;
@@ -12,22 +13,41 @@ use crate::results::output_paths::output_path;
 
 /// The streams whose middle is missing, among the outputs that a call has read.
 #[derive(Clone, Debug, Default)]
-pub struct CutStreams(Vec<String>);
+pub struct CutStreams {
+    names: Vec<String>,
+    /// The first file that a job does not get, because its task has merely left it.
+    withheld: Option<String>,
+}
 
 impl CutStreams {
     pub(super) fn add(&mut self, task: u64, outputs: &[Output]) {
         let name = |it| format!("{task}/{}", String::from_utf8_lossy(output_path(it)));
-        self.0.extend(outputs.iter().filter(|it| it.is_cut).map(name));
+        self.names.extend(outputs.iter().filter(|it| it.is_cut).map(name));
+    }
+
+    pub(super) fn add_withheld(&mut self, task: u64, files: &TaskFiles) {
+        let name = |it: &Output| format!("{task}/{}", String::from_utf8_lossy(&it.name));
+        self.withheld = self.withheld.take().or_else(|| files.withheld().map(name));
+    }
+
+    /// Returns a remark for a job that has read whole tasks, and lacks all their files.
+    #[must_use]
+    pub fn note_of_withheld(&self) -> Option<String> {
+        let example = self.withheld.as_ref()?;
+        Some(format!(
+            "the files that tasks have merely left, such as {example}, are missing: name them with \
+             --output in their job, or by their path in this input"
+        ))
     }
 
     /// Returns a remark for people, or `None` if all streams are whole.
     #[must_use]
     pub fn note(self) -> Option<String> {
-        (!self.0.is_empty()).then(|| {
+        (!self.names.is_empty()).then(|| {
             format!(
                 "a task printed more than is kept, so the middle of {} is missing; write large \
                  results to $REMUDA_OUTPUTS",
-                node::text::first_few(self.0)
+                node::text::first_few(self.names)
             )
         })
     }

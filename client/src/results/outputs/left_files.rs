@@ -3,10 +3,11 @@
 //! People get both. A job that reads a whole task gets only the declared ones, because scratch files would
 //! change the result of a command such as `cat parts/*/*`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::description::left_name;
 use proto::segment::Output;
+use proto::status::OutputKind;
 
 use crate::results::output_paths::{OutputAt, at, output_path};
 
@@ -40,18 +41,23 @@ impl TaskFiles {
         files
     }
 
-    /// Returns all in the order of their names. A left file whose path is taken keeps its stored one.
+    /// Returns all in the order of their names. If the path of a left file is taken, its first name gets a number,
+    /// unless the declared file is a copy of it.
     #[must_use]
     pub fn into_all(self) -> Vec<Output> {
         let TaskFiles { declared: mut all, mut left } = self;
         if left.is_empty() {
             return all;
         }
+        let contents = BTreeMap::from_iter(all.iter().map(|it| (&it.name, &it.content)));
+        left.retain(|output| contents.get(&output.name) != Some(&&output.content));
         let streams = [&b"stdout"[..], b"stderr"];
         let taken = BTreeSet::from_iter(all.iter().map(output_path).chain(streams));
+        let left_names = Vec::from_iter(left.iter().map(|output| output.name.clone()));
+        let all_names = taken.iter().copied().chain(left_names.iter().map(Vec::as_slice)).collect();
         for output in &mut left {
             if clashes(&output.name, &taken) {
-                output.name = [proto::description::LEFT_FOLDER, &output.name].join(&b'/');
+                output.name = numbered(&output.name, &all_names);
             }
         }
         all.append(&mut left);
@@ -59,11 +65,25 @@ impl TaskFiles {
         all
     }
 
+    /// Returns a file that a job misses if it reads the whole task, unless the task has declared some.
+    pub(super) fn withheld(&self) -> Option<&Output> {
+        let is_stream = |it: &Output| matches!(it.kind, OutputKind::Stdout | OutputKind::Stderr);
+        if self.declared.iter().all(is_stream) { self.left.first() } else { None }
+    }
+
     /// Returns what a job gets that reads this path of the task. It gets a left file by naming it.
     #[must_use]
     pub fn into_input(self, path: &[u8]) -> Option<OutputAt> {
         at(self.declared, path).or_else(|| at(self.left, path))
     }
+}
+
+/// Adds the first number to the first name in a path with which that is free.
+fn numbered(path: &[u8], taken: &BTreeSet<&[u8]>) -> Vec<u8> {
+    let (first, rest) = path.split_at(path.iter().take_while(|byte| **byte != b'/').count());
+    let mut candidates = (1..).map(|number| [first, format!(".{number}").as_bytes()].concat());
+    let free = candidates.find(|name| !clashes(name, taken)).unwrap_or_default();
+    [&free, rest].concat()
 }
 
 /// Returns true if one of the `taken` paths is this one, or lies above or below it.
@@ -77,7 +97,6 @@ fn clashes(path: &[u8], taken: &BTreeSet<&[u8]>) -> bool {
 #[cfg(test)]
 mod tests {
     use proto::segment::OutputContent;
-    use proto::status::OutputKind;
 
     use super::*;
 
@@ -87,7 +106,7 @@ mod tests {
             name: name.into(),
             mode: 0o644,
             is_cut: false,
-            content: OutputContent::Packed(Vec::new()),
+            content: OutputContent::Packed(if name.ends_with("copy") { "" } else { name }.into()),
         };
         TaskFiles::of(names.split(' ').map(file).collect())
     }
@@ -101,9 +120,11 @@ mod tests {
         for (stored, shown) in [
             (".for-get .for-get/b a c", "a b c"),
             (".for-get/d/x d/y", "d/x d/y"),
-            (".for-get/d d/y", ".for-get/d d/y"),
-            (".for-get/d/x d", ".for-get/d/x d"),
-            (".for-get/stdout", ".for-get/stdout"),
+            (".for-get/d d/y", "d.1 d/y"),
+            (".for-get/d/x d", "d d.1/x"),
+            (".for-get/stdout .for-get/stdout.1", "stdout.1 stdout.2"),
+            (".for-get/other other", "other other.1"),
+            (".for-get/copy copy", "copy"),
         ] {
             assert_eq!(names(&files(stored).into_all()), shown);
         }

@@ -95,7 +95,12 @@ impl ResultReader {
         let files = client.task_files(self.outputs(client, task)?)?;
         let found = match audience {
             Audience::Person => at(files.into_all(), inside),
-            Audience::Job => files.into_input(inside),
+            Audience::Job => {
+                if inside.is_empty() {
+                    cut.add_withheld(task, &files);
+                }
+                files.into_input(inside)
+            }
         };
         let found = found.ok_or_else(|| ClientError::NoOutput { task, path: lossy(inside) })?;
         match &found {

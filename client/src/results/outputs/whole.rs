@@ -146,7 +146,10 @@ impl Client {
         while let Some((task, files)) = outputs.next_files()? {
             let files = match audience {
                 Audience::Person => files.into_all(),
-                Audience::Job => files.declared,
+                Audience::Job => {
+                    cut.add_withheld(task, &files);
+                    files.declared
+                }
             };
             if !files.is_empty() {
                 silent.remove(task..task + 1);

@@ -26,6 +26,8 @@ fn a_job_without_output_keeps_what_it_makes_or_changes() {
             ("-- sh -c 'mkdir d; touch d/b d/.c .cache $TMPDIR/b'", "0/d/.c 0/d/b"),
             ("-- sh -c 'touch half; exit 1'", "0/half"),
             ("-- touch outputs/b c", "0/b 0/c"),
+            ("-- sh -c 'echo 1 >outputs/b; echo 2 >b; echo 3 >stdout'", "0/b 0/b.1 0/stdout.1"),
+            ("-- sh -c 'echo 1 >b; cp b outputs'", "0/b"),
             ("--workdir p -- cp a c", "0/c"),
             ("--workdir p -- sed -i s/a/b/ a", "0/a"),
             ("--workdir p -- cat a", "0/stdout"),
@@ -51,6 +53,20 @@ fn a_name_keeps_left_files_and_a_later_job_reads_them_only_by_their_paths() {
         remuda put job:first all >&2; remuda put job:first/0 one >&2; remuda cat name:all/1/b; remuda cat name:one/b"#,
         &("kept\n".repeat(2) + &"scratch\n".repeat(4)),
     );
+}
+
+#[test]
+fn a_job_that_gets_no_file_of_tasks_which_have_left_some_says_so() {
+    for inputs in ["auto", "materialise"] {
+        cluster(inputs).prints(
+            r#"submit --name left -- sh -c 'echo 1 >a; echo log'
+            submit --name declared -- sh -c 'echo 1 >a; echo 2 >outputs/b'
+            for input in left left/0 'left/{task}' left/0/a declared; do
+                submit --input "p=job:$input" -- true 2>&1 | grep -c incomplete_input || :
+            done"#,
+            "1\n1\n1\n0\n0\n",
+        );
+    }
 }
 
 #[test]

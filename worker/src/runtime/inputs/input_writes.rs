@@ -17,7 +17,8 @@ const OF_MOUNTS: [&str; 3] = ["Read-only file system", "cross-device link", "res
 /// What it prints where only their modes protect the inputs.
 const OF_MODES: &str = "Permission denied";
 
-const ADVICE: &str = "inputs are read-only: if the task must change them, or link or write beside them, use --writable-inputs";
+const ADVICE: &str = "inputs are read-only: write results into the working folder. If the task must change \
+    its inputs, or link or write beside them, use --writable-inputs; those changes are not kept";
 
 /// Adds the advice to the standard error of a failed task, if that ends with such an error.
 pub(crate) fn explain(folder: &mut TaskFolder, has_only_modes: bool) {

@@ -104,8 +104,12 @@ impl Leftovers {
         }
     }
 
-    /// Returns the entries to keep, beside these outputs.
-    pub(crate) fn wanted(&self, outputs: &BTreeSet<&[u8]>) -> io::Result<Vec<Leftover>> {
+    /// Returns the entries to keep, beside the outputs with these names. `listed_paths` are kept already.
+    pub(crate) fn wanted(
+        &self,
+        outputs: &BTreeSet<&[u8]>,
+        listed_paths: &BTreeSet<&[u8]>,
+    ) -> io::Result<Vec<Leftover>> {
         let is_met = |pattern: &&Pattern| outputs.iter().any(|name| pattern.selects(name));
         let patterns = Vec::from_iter(self.patterns.iter().filter(|pattern| !is_met(pattern)));
         if patterns.is_empty() && !self.keeps_all {
@@ -123,7 +127,7 @@ impl Leftovers {
         self.search(&is_selected, |path, found| {
             let is_named = is_selected(&path);
             if (is_named || self.keeps_all)
-                && !outputs.contains(path.as_os_str().as_bytes())
+                && !listed_paths.contains(path.as_os_str().as_bytes())
                 && self.is_of_task(&path, found)
             {
                 wanted.push(Leftover { stays_link: found.is_symlink() && !is_named, path });

@@ -1,6 +1,7 @@
 //! Lists the outputs that a task has because it has changed them: in a mirror, or in its working folder.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
@@ -149,7 +150,14 @@ impl Listing<'_> {
     ) -> io::Result<Option<String>> {
         let Some(leftovers) = &sources.leftovers else { return Ok(None) };
         let start = sources.start.clone().unwrap_or_else(|| folder.scratch());
-        let wanted = leftovers.wanted(&self.listed.iter().map(|output| &*output.name).collect())?;
+        let names = self.listed.iter().map(|output| &*output.name).collect();
+        // The name of a file in `$REMUDA_OUTPUTS` is not its path, so it may be that of another file.
+        let listed_paths = BTreeSet::from_iter(self.listed.iter().filter_map(|output| {
+            let is_elsewhere = matches!(&output.kind, Kind::File(root, path)
+                if self.roots[*root].path.join(OsStr::from_bytes(path)).starts_with(folder.outputs()));
+            (!is_elsewhere).then_some(&*output.name)
+        }));
+        let wanted = leftovers.wanted(&names, &listed_paths)?;
         for Leftover { path, stays_link } in &wanted {
             let name = below(LEFT_FOLDER, path.as_os_str().as_bytes());
             let added = if *stays_link {
