@@ -102,6 +102,7 @@ pub fn reader_after(words: &[impl AsRef<[u8]>]) -> Option<Reader> {
             "php" => follows(&['r']),
             "awk" | "gawk" | "mawk" => has_only_flags(&['v', 'F']),
             "sed" => has_only_flags(&[]) && !follows(&['f']) || follows(&['e']),
+            "jq" | "gojq" | "jaq" => precedes_filter(rest),
             "ssh" | "sqlite" => !rest.is_empty(),
             "eval" | "trap" | "sg" | "watch" | "tmux" => position == 0,
             _ => false,
@@ -115,6 +116,38 @@ pub fn reader_after(words: &[impl AsRef<[u8]>]) -> Option<Reader> {
     reader
 }
 
+/// Returns true if these arguments of jq are whole options, so that the next word is its filter.
+fn precedes_filter(arguments: &[impl AsRef<str>]) -> bool {
+    let Some((flag, rest)) = arguments.split_first() else { return true };
+    let value_count = match flag.as_ref() {
+        "--arg" | "--argjson" | "--slurpfile" | "--rawfile" => 2,
+        "--indent" | "-L" => 1,
+        "--from-file" => return false,
+        flag if flag.starts_with("--") || flag.starts_with('-') && !flag.contains('f') => 0,
+        _ => return false,
+    };
+    rest.get(value_count..).is_some_and(precedes_filter)
+}
+
 fn is_flag_or_number(word: &str) -> bool {
     word.starts_with('-') || word.parse::<f64>().is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_filter_of_jq_is_code_and_its_arguments_are_not() {
+        for (before, is_code) in [
+            ("jq", true),
+            ("jq -rn --arg s x", true),
+            ("jq --arg s", false),
+            ("jq -r .a", false),
+            ("jq -rf", false),
+        ] {
+            let words = Vec::from_iter(before.split(' '));
+            assert_eq!(reader_after(&words).is_some(), is_code, "{before}");
+        }
+    }
 }
