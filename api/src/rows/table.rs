@@ -124,24 +124,37 @@ impl<'a> Table<'a> {
     }
 
     /// Returns true if each row begins with a name of its own, which R's `write.table` leaves out of the header.
-    fn has_row_names(&self) -> bool {
+    fn has_row_names(&self) -> Result<bool> {
+        let mut first_line = None;
+        let mut has_last_cell = false;
         let rows = self.records().flatten().filter(|row| !row.cells.is_empty());
-        let is_named = |(row, number): (Record, u64)| match &row.cells[..] {
-            [first, .., last]
-                if row.cells.len() == self.header.names.len() + 1 && last.is_filled() =>
-            {
-                // Beside commas, a number may as well be the first value of a row with a stray comma.
-                first.is_quoted
-                    || self.header.separator == b'\t' && first.text() == number.to_string()
+        for (row, number) in rows.zip(1_u64..) {
+            let [first, .., last] = &row.cells[..] else { return Ok(false) };
+            // Beside commas, a number may as well be the first value of a row with a stray comma.
+            let is_name = first.is_quoted
+                || self.header.separator == b'\t' && first.text() == number.to_string();
+            if !is_name || row.cells.len() != self.header.names.len() + 1 {
+                return Ok(false);
             }
-            _ => false,
-        };
-        rows.zip(1..).all(is_named)
+            first_line.get_or_insert(row.line);
+            has_last_cell |= last.is_filled();
+        }
+        match first_line {
+            Some(line) if !has_last_cell => {
+                let hint = "write the table with row.names=FALSE, or remove the separators at the ends of its rows";
+                Err(self.wrong(
+                    line,
+                    "may begin with R's name of the row, or end with a spare cell",
+                    hint,
+                ))
+            }
+            _ => Ok(true),
+        }
     }
 
     /// Returns the rows, with NUL bytes between their cells.
     fn rows(&self) -> Result<Vec<Vec<u8>>> {
-        let has_row_names = self.has_row_names();
+        let has_row_names = self.has_row_names()?;
         let mut lines = Vec::new();
         let mut summaries = Summaries::new(self.width);
         let mut follows_empty_row = false;

@@ -80,6 +80,7 @@ fn sheets_give_their_samples() {
         ("\"sample\"\t\"c\"\n\"1\"\t\"a\"\tNA\n\"2\"\t\"b\"\t\"\"\n", "sample+c", "a|NA / b|"),
         ("\"sample\" \"c\"\n\"x\" \"a b\" 1\n", "sample+c", "a b|1"),
         ("sample\tc\n1\ta\tx\n2\tb\ty\n", "sample", "a / b"),
+        ("sample\tc\n1\ta\t\n2\tb\ty\n", "sample", "a / b"),
         // blanks and lacking cells
         ("a , b\n 1\u{a0}, \" 2, 3 \" \n", "a+b", "1| 2, 3 "),
         ("s\tr1\tr2\na\t1\t2\nb\t1\n", "s+r2", "a|2 / b|"),
@@ -116,6 +117,7 @@ fn a_doubtful_line_is_refused_with_its_number() {
         ("Run 7\n\na,b\n\"1\n\",2\n\n3\n", "a", 7),
         ("a,b,c\n1,2,3\nexported today\n", "a", 3),
         ("a,b\n1,2,3\n", "a", 2),
+        ("sample\tc\n1\ta\t\n2\tb\t\n", "sample", 2),
         ("Run 7\na,b\n1,\"2\n3,4\n", "a", 3),
         ("a,b\n1,2\na,b\n3,4\n", "a+b", 3),
         ("a,b\nx,1.5\ny,2\nGrand Total,3.5\n", "a", 4),
