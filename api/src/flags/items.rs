@@ -4,8 +4,6 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
-use template::{Slots, command, shell};
-
 use super::reading;
 use crate::command::{Command, Program};
 use crate::error::{Error, Result};
@@ -38,32 +36,8 @@ impl Command {
         }
         self.items = read_sources(sources)?;
         let header = Vec::from_iter((1..=self.item_width()).map(|number| number.to_string()));
-        let columns = Columns::of(&header);
-        let is_known = |name: &str| name == "#" || !matches!(columns.find(name), Ok(None));
-        let mut typed = Vec::from_iter(typed.iter().map(|word| word.as_bytes().to_vec()));
-        let has_placeholder = |position| {
-            let found = match &typed[..] {
-                [text] if script.is_none() => Slots::of_script(text, &is_known),
-                _ => Slots::of_word(&typed, position, &is_known),
-            };
-            found.all.iter().any(|slot| slot.is_known || slot.name.starts_with("input:"))
-        };
-        if !(0..typed.len()).any(has_placeholder) {
-            typed = command::with_item(&typed)?;
-        }
-        if script.is_none() {
-            let start: &[&str] = match &typed[..] {
-                [_] => &["bash", "-c"],
-                // Workers fill only the arguments of a program.
-                [first, ..]
-                    if first.contains(&b'{') || shell::split_assignment(first).is_some() =>
-                {
-                    &["env"]
-                }
-                _ => &[],
-            };
-            typed.splice(..0, start.iter().map(|word| word.as_bytes().to_vec()));
-        }
+        let typed = Vec::from_iter(typed.iter().map(|word| word.as_bytes().to_vec()));
+        let typed = Columns::of(&header).command_of_items(typed, script.is_some())?;
         self.program = Program::Missing;
         self.set_words(script, &Vec::from_iter(typed.into_iter().map(OsString::from_vec)));
         Ok(())

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use proto::mirror::PARTIAL_FOLDERS_COLUMN;
-use template::{Part, command, placeholders};
+use template::{Part, Slots, command, placeholders, shell};
 
 use crate::error::{Error, Result};
 
@@ -36,6 +36,40 @@ impl<'a> Columns<'a> {
     /// Returns true if the rows are the items of `:::`.
     pub(crate) fn are_items(&self) -> bool {
         self.item_count > 0
+    }
+
+    /// Completes a command for items as `remuda run` reads it: one word is for a shell, and the item ends a command
+    /// without a placeholder. With `has_script`, the words are only arguments.
+    pub(crate) fn command_of_items(
+        &self,
+        mut typed: Vec<Vec<u8>>,
+        has_script: bool,
+    ) -> Result<Vec<Vec<u8>>> {
+        let is_known = |name: &str| name == "#" || !matches!(self.find(name), Ok(None));
+        let has_placeholder = |position| {
+            let found = match &typed[..] {
+                [text] if !has_script => Slots::of_script(text, &is_known),
+                _ => Slots::of_word(&typed, position, &is_known),
+            };
+            found.all.iter().any(|slot| slot.is_known || slot.name.starts_with("input:"))
+        };
+        if !(0..typed.len()).any(has_placeholder) {
+            typed = command::with_item(&typed)?;
+        }
+        if !has_script {
+            let start: &[&str] = match &typed[..] {
+                [_] => &["bash", "-c"],
+                // Workers fill only the arguments of a program.
+                [first, ..]
+                    if first.contains(&b'{') || shell::split_assignment(first).is_some() =>
+                {
+                    &["env"]
+                }
+                _ => &[],
+            };
+            typed.splice(..0, start.iter().map(|word| word.as_bytes().to_vec()));
+        }
+        Ok(typed)
     }
 
     /// Returns the positions that a name means: at most one, except for `{}`. An exact name comes first, and then one

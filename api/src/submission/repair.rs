@@ -19,7 +19,7 @@ use super::placeholders::{self, Offer};
 use super::plan::full_path;
 use super::program::{check_program, check_work};
 use crate::error::{Error, Result};
-use crate::rows::{FILE_INPUT, has_file_columns, with_path_of_file};
+use crate::rows::{Columns, FILE_INPUT, has_file_columns, with_path_of_file};
 
 /// The changes to what the tasks of a retry compute.
 #[derive(Clone, Debug, Default)]
@@ -50,7 +50,8 @@ impl Repair {
         if let Some(folder) = &self.workdir {
             notes.extend(self.replace_folder(client, draft, folder)?);
         }
-        if let Some((program, mut arguments)) = self.command.clone() {
+        if let Some((program, arguments)) = self.command.clone() {
+            let (program, mut arguments) = for_items(&draft.labels.header, program, arguments)?;
             let program = self.place_program(client, draft, program, &mut notes)?;
             draft.labels.program = match &program {
                 ProgramFrom::Local(path) => path.display().to_string(),
@@ -193,6 +194,24 @@ impl Repair {
         }
         Ok(ProgramFrom::Installed([IN_START_FOLDER, &inside].concat()))
     }
+}
+
+/// Reads a new command for a job of `:::` as its submission would.
+fn for_items(
+    header: &[String],
+    program: ProgramFrom,
+    arguments: Vec<Vec<u8>>,
+) -> Result<(ProgramFrom, Vec<Vec<u8>>)> {
+    let columns = Columns::of(header);
+    let name = match &program {
+        _ if !columns.are_items() => return Ok((program, arguments)),
+        ProgramFrom::Script(_) => return Ok((program, columns.command_of_items(arguments, true)?)),
+        ProgramFrom::Installed(name) => name.clone(),
+        ProgramFrom::Local(path) => path.as_os_str().as_bytes().to_vec(),
+    };
+    let mut words = columns.command_of_items([vec![name.clone()], arguments].concat(), false)?;
+    let first = words.remove(0);
+    Ok((if first == name { program } else { ProgramFrom::Installed(first) }, words))
 }
 
 /// Treats the placeholders of a new command as a submission does.

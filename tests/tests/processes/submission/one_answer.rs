@@ -156,3 +156,14 @@ fn submit_takes_the_items_and_commands_of_run() {
         cluster.prints(&script, &wanted.repeat(2));
     }
 }
+
+#[test]
+fn a_repaired_command_for_items_is_read_as_in_the_submission() {
+    Cluster::small().prints(
+        "for repaired in echo 'echo {/} | tr a b'; do
+            submit --name items -- false ::: in/a || :
+            remuda retry items --failed --wait -- \"$repaired\" >&2; remuda cat job:items/0/stdout
+        done",
+        "in/a\nb\n",
+    );
+}
