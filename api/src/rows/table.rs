@@ -183,6 +183,13 @@ impl<'a> Table<'a> {
             let hint = "close it, or write \"\" for a quote inside quotes";
             return Err(self.wrong(record.line, "opens a quote that is never closed", hint));
         }
+        // No spreadsheet has a tab in a cell, but people type a lone quote for "the same as above".
+        let spans_rows =
+            |cell: &records::Cell| cell.bytes.contains(&b'\n') && cell.bytes.contains(&b'\t');
+        if self.header.separator == b'\t' && record.cells.iter().any(spans_rows) {
+            let hint = "write \"\"\"\" for a cell that is one quote";
+            return Err(self.wrong(record.line, "opens a quote that takes in the next row", hint));
+        }
         Ok(())
     }
 

@@ -117,6 +117,7 @@ fn a_doubtful_line_is_refused_with_its_number() {
         ("Run 7\n\na,b\n\"1\n\",2\n\n3\n", "a", 7),
         ("a,b,c\n1,2,3\nexported today\n", "a", 3),
         ("a,b\n1,2,3\n", "a", 2),
+        ("s\tnote\nann\t\"\nbob\t\"\ncy\tz\n", "s", 2),
         ("sample\tc\n1\ta\t\n2\tb\t\n", "sample", 2),
         ("Run 7\na,b\n1,\"2\n3,4\n", "a", 3),
         ("a,b\n1,2\na,b\n3,4\n", "a+b", 3),
