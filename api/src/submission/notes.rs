@@ -158,8 +158,9 @@ fn about_workdir(job: &JobPlan) -> Result<Option<Sentence>> {
     };
     Ok(job.sizes()?.0.inputs[at].filter(|size| size.bytes > LARGE_BYTES).map(|size| {
         sentence!(
-                [workdir, input],
-                "the folder of {workdir} has {}, and a worker without EROFS copies it for each task: move large files out and pass them with {input}",
+            [workdir, input],
+            "the folder of {workdir} has {}, and a worker without EROFS copies it for each task: \
+            move large files out and pass them with {input}",
             format_bytes(size.bytes)
         )
     }))
