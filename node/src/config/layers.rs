@@ -7,8 +7,8 @@ use figment::Figment;
 use figment::error::Kind;
 use figment::providers::Serialized;
 use figment::value::{Dict, Empty, Value};
-use serde::Deserialize;
-use serde::de::{DeserializeOwned, IntoDeserializer};
+use serde::de::{DeserializeOwned, Error, IntoDeserializer, Visitor};
+use serde::{Deserialize, Deserializer};
 use toml::de::{DeTable, DeValue};
 
 use super::error::ConfigError;
@@ -33,8 +33,7 @@ impl Layers {
     /// Starts with an empty table for each field of `T`, so that an error names the key that is missing in it.
     pub(super) fn with_tables_of<T: DeserializeOwned>() -> Layers {
         let mut layers = Layers::default();
-        // A struct that denies unknown fields lists its own in the error.
-        if let Err(error) = Figment::from(("unknown", 0)).extract::<T>()
+        if let Err(error) = T::deserialize(FieldProbe)
             && let Kind::UnknownField(_, tables) = error.kind
         {
             for table in tables {
@@ -145,5 +144,31 @@ impl Layers {
             }
             None => Err(ConfigError::value(Origin::Default, error.path.join("."), &error.kind)),
         }
+    }
+}
+
+/// Fails with an error that lists the fields of a struct, which serde tells only to a deserializer.
+struct FieldProbe;
+
+impl<'de> Deserializer<'de> for FieldProbe {
+    type Error = figment::Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, figment::Error> {
+        Err(Error::custom("no struct"))
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        _: V,
+    ) -> Result<V::Value, figment::Error> {
+        Err(Error::unknown_field("", fields))
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf
+        option unit unit_struct newtype_struct seq tuple tuple_struct map enum identifier
+        ignored_any
     }
 }

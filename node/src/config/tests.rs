@@ -146,6 +146,18 @@ fn without_file_the_environment_is_enough() {
 }
 
 #[test]
+fn a_reader_of_one_table_gets_its_variables_and_passes_over_the_others() {
+    #[derive(Deserialize)]
+    struct OnlyNode {
+        node: NodeConfig,
+    }
+    let environment = [("REMUDA_NODE_DATA", "there"), ("REMUDA_WORKER_SLOTS", "1")]
+        .map(|(variable, value)| (variable.to_owned(), value.to_owned()));
+    let loaded: Loaded<OnlyNode> = load(None, &environment, &[]).unwrap();
+    assert_eq!(loaded.settings.node, NodeConfig::new("there"));
+}
+
+#[test]
 fn shown_settings_can_be_loaded_again() {
     let cluster = "6ba7b810-9dad-41d1-80b4-00c04fd430c8";
     let given = given(SMALL)
