@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::io;
+use std::mem::MaybeUninit;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use proto::time::Duration;
@@ -122,10 +123,12 @@ impl Stop {
     /// Fails if a handler cannot be installed or a thread cannot be spawned.
     pub fn on_signals() -> io::Result<Stop> {
         let stop = Stop::new();
-        let mut signals = Signals::new([SIGTERM, SIGINT])?;
+        let mut wanted = vec![SIGTERM, SIGINT];
         if !ignored_from_the_start(SIGHUP) {
-            signals.add_signal(SIGHUP)?;
+            wanted.push(SIGHUP);
         }
+        // signal-hook drops a signal that arrives while it installs the handler. A blocked one waits.
+        let mut signals = with_signals_blocked(|| Signals::new(wanted))?;
         let requested = stop.clone();
         std::thread::Builder::new().name("signals".into()).spawn(move || {
             let clock = Clock::start();
@@ -166,6 +169,21 @@ pub fn die_of(signal: i32) -> ! {
 /// Fails if the handler cannot be installed.
 pub fn survive_file_size_limit() -> io::Result<()> {
     signal_hook::flag::register(signal_hook::consts::SIGXFSZ, Arc::default()).map(drop)
+}
+
+/// Runs `work` while this thread takes no signals.
+fn with_signals_blocked<T>(work: impl FnOnce() -> T) -> T {
+    let mut all = MaybeUninit::<libc::sigset_t>::zeroed();
+    let mut before = MaybeUninit::<libc::sigset_t>::zeroed();
+    // SAFETY: Both pointers lead to sets that outlive the calls.
+    unsafe {
+        libc::sigfillset(all.as_mut_ptr());
+        libc::pthread_sigmask(libc::SIG_BLOCK, all.as_ptr(), before.as_mut_ptr());
+    }
+    let result = work();
+    // SAFETY: The call above has filled `before`.
+    unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, before.as_ptr(), std::ptr::null_mut()) };
+    result
 }
 
 /// Returns true if the process started with `signal` ignored, as under `nohup`. Returns false if
