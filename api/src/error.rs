@@ -184,7 +184,7 @@ fn kind_of(code: ErrorCode) -> ErrorKind {
         ErrorCode::Invalid | ErrorCode::TooLarge | ErrorCode::JobDiffers => ErrorKind::Invalid,
         ErrorCode::OtherCluster | ErrorCode::OtherVersion => ErrorKind::Unreachable,
         ErrorCode::NotFound | ErrorCode::Forgotten => ErrorKind::NotFound,
-        ErrorCode::NotAllowed => ErrorKind::NotAllowed,
+        ErrorCode::NotAllowed | ErrorCode::Private => ErrorKind::NotAllowed,
         ErrorCode::OutcomeUnknown => ErrorKind::OutcomeUnknown,
         _ => ErrorKind::Other,
     }

@@ -270,6 +270,9 @@ pub(crate) struct Put {
     pub(crate) path: PathBuf,
     /// Name for it in the cluster
     pub(crate) name: Option<String>,
+    /// Let all members of a closed cluster read the name, until `remuda rm` or `undo`
+    #[arg(long)]
+    pub(crate) shared: bool,
     /// With name:OLD, remove that name afterwards
     #[arg(long = "move", requires = "name", conflicts_with_all = ["image", "conda"])]
     pub(crate) moves: bool,

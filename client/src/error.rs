@@ -20,6 +20,9 @@ use crate::logic::transfer::TransferError;
 /// The reason why a client operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
+    /// None of the nodes that were asked directly has answered.
+    #[error("no node answers: {why}")]
+    NoNodeAnswers { why: String },
     /// The process cannot open a socket.
     #[error(transparent)]
     Network(#[from] NetworkError),
@@ -209,6 +212,19 @@ impl ClientError {
     pub fn code(&self) -> Option<ErrorCode> {
         let ClientError::Call(CallFailure::Refused { code, .. }) = self else { return None };
         Some(*code)
+    }
+
+    /// Creates the refusal of a job that is another person's.
+    #[must_use]
+    pub fn private(job: JobId) -> ClientError {
+        let text = format!("job {job} is private to its owner");
+        CallFailure::Refused { code: ErrorCode::Private, text }.into()
+    }
+
+    /// Returns true if the job or the name is another person's.
+    #[must_use]
+    pub fn is_private(&self) -> bool {
+        self.code() == Some(ErrorCode::Private)
     }
 
     /// Creates the error for a failed operation on a local file.

@@ -46,7 +46,9 @@ mod reuse;
 
 pub use crate::admin::data_check::{BlockWatcher, Depth};
 pub use crate::admin::machine_checks::Checked;
-pub use crate::admin::nodes::{NodeState, StorageState, survey, survey_recent, survey_roster};
+pub use crate::admin::nodes::{
+    MixingWorkers, NodeState, StorageState, survey, survey_recent, survey_roster,
+};
 pub use crate::admin::owner_usage::OwnerUsage;
 pub use crate::admin::roster::{NodeProfile, Roster};
 pub use crate::admin::under_replicated::{UnderReplicated, UnderReplicatedBlock};
@@ -87,6 +89,7 @@ pub use crate::jobs::line_index::LineIndex;
 pub use crate::jobs::live::{
     Activities, Attempt, FollowEvent, JobLogs, TaskEnded, TaskFollow, WorkerPlace, Workers,
 };
+pub use crate::jobs::outline::Outline;
 pub use crate::jobs::retry::{Retried, RetryDraft, note_of_earlier_files};
 pub use crate::jobs::submission::{InputFrom, new_job_id, of_pointer};
 pub use crate::jobs::task_list::{JobTasks, TaskList};

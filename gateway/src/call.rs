@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Bytes;
 use node::keys::KeyPair;
@@ -19,6 +20,8 @@ use crate::scans::Scans;
 use crate::secrets::{Grant, Holder, Secrets};
 use crate::threads::Threads;
 use crate::tokens::Tokens;
+
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The body of a JSON answer, and the query of its next page.
 pub(crate) type Answer = (Bytes, Option<String>);
@@ -86,6 +89,20 @@ impl Shared {
         })
     }
 
+    /// Returns the connection with a holder's key.
+    pub(crate) async fn cluster_of(&self, holder: &Holder) -> Result<Cluster> {
+        let Some(((key, _), tokens)) = holder.token.as_ref().zip(self.tokens.as_ref()) else {
+            return Ok(self.cluster.clone());
+        };
+        let (cluster, may_lag) = tokens.cluster_of(key)?;
+        if may_lag {
+            let lagging = cluster.with_timeout(CATCH_UP_TIMEOUT);
+            // Without masters, the request says so itself, or needs none.
+            let _ = self.view_threads.run(move || Ok(lagging.client().catch_up().is_ok())).await;
+        }
+        Ok(cluster)
+    }
+
     /// Returns false once the holder's token is revoked or has expired.
     pub(crate) fn is_valid(&self, holder: &Holder) -> bool {
         holder
@@ -104,7 +121,7 @@ impl Shared {
 }
 
 pub(crate) struct Call {
-    /// The connection with the holder's key during [`Call::run_as_holder`], otherwise the server's.
+    /// The connection with the holder's key, so that the cluster decides what they may read and change.
     pub(crate) cluster: Cluster,
     pub(crate) holder: Holder,
     pub(crate) shared: Arc<Shared>,
@@ -124,26 +141,23 @@ impl Call {
         &self.cluster
     }
 
-    /// Runs work with the holder's own key. After a change, later reads see it.
-    pub(crate) async fn run_as_holder<T: Send + 'static>(
-        mut self,
+    /// Runs work that may change something. Later reads see the change, also those of other holders.
+    pub(crate) async fn change<T: Send + 'static>(
+        self,
         threads: Threads,
-        is_change: bool,
         work: impl FnOnce(&Call) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let run = move || {
-            let deputy = self.holder.token.as_ref().zip(self.shared.tokens.as_ref());
-            if let Some(((key, _), tokens)) = deputy {
-                self.cluster = tokens.cluster_of(key)?;
-            }
             let result = work(&self);
-            // The server's own connection may lead to a master that lags. Registers need no master.
-            if deputy.is_some() && result.is_ok() && self.path.starts_with("/api/") {
-                let _ = self.shared.cluster.last_event_id();
+            // Registers need no master.
+            if let Some(tokens) = &self.shared.tokens
+                && self.path.starts_with("/api/")
+            {
+                tokens.note_change(&self.holder);
             }
-            is_change.then(|| self.shared.cache.clear());
+            self.shared.cache.clear();
             result.map_err(|problem| match problem.code {
-                Code::Unreachable if is_change => Problem { code: Code::OutcomeUnknown, ..problem },
+                Code::Unreachable => Problem { code: Code::OutcomeUnknown, ..problem },
                 _ => problem,
             })
         };

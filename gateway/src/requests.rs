@@ -89,6 +89,7 @@ async fn answer(shared: &Arc<Shared>, route: &Route, request: Request) -> Result
             "use a token from `remuda token new --write`, or start the dashboard with --write";
         return Err(Code::NotAllowed.because("this token or login is read-only").hint(hint));
     }
+    call.cluster = shared.cluster_of(&call.holder).await?;
     let (pace, run) = match &route.work {
         Work::Stream(run) => return run(call, request).await,
         Work::Json(pace, run) => (*pace, run.clone()),
@@ -104,16 +105,14 @@ async fn answer(shared: &Arc<Shared>, route: &Route, request: Request) -> Result
         _ => &shared.view_threads,
     };
     let answer = match pace {
-        _ if route.right == Right::Write => {
-            call.run_as_holder(threads.clone(), route.method != Method::GET, work).await
+        _ if route.right == Right::Write && route.method != Method::GET => {
+            call.change(threads.clone(), work).await
         }
-        Pace::Fresh => threads.run(move || work(&call)).await,
-        _ => {
-            shared
-                .cache
-                .get(format!("{}?{}", call.path, call.query), threads.run(move || work(&call)))
-                .await
+        Pace::Cached | Pace::Scan if route.right != Right::Write => {
+            let key = format!("{} {}?{}", call.holder.person(), call.path, call.query);
+            shared.cache.get(key, threads.run(move || work(&call))).await
         }
+        _ => threads.run(move || work(&call)).await,
     };
     Ok(json_response(answer?))
 }

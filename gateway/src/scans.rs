@@ -14,8 +14,11 @@ use crate::problem::Result;
 
 const KEPT: NonZero<usize> = NonZero::new(32).unwrap();
 
+/// A person and a job. A scan reads with the key that has begun it.
+type Key = (String, Uuid);
+
 #[derive(Debug)]
-pub(crate) struct Scans(Mutex<LruCache<Uuid, Arc<Mutex<Option<Scan>>>>>);
+pub(crate) struct Scans(Mutex<LruCache<Key, Arc<Mutex<Option<Scan>>>>>);
 
 impl Scans {
     pub(crate) fn new() -> Scans {
@@ -23,8 +26,8 @@ impl Scans {
     }
 
     /// Reads a little further, or for a second if `wants_all`, and reports.
-    pub(crate) fn report(&self, job: &Job, wants_all: bool) -> Result<Report> {
-        let kept = self.0.lock().get_or_insert(job.id(), Arc::default).clone();
+    pub(crate) fn report(&self, person: &str, job: &Job, wants_all: bool) -> Result<Report> {
+        let kept = self.0.lock().get_or_insert((person.to_owned(), job.id()), Arc::default).clone();
         let mut kept = kept.lock();
         let began = Instant::now();
         let scan = match &mut *kept {

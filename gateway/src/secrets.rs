@@ -26,6 +26,11 @@ pub(crate) struct Holder {
 
 impl Holder {
     pub(crate) const OWN: Holder = Holder { token: None, may_write: true };
+
+    /// Returns the person as whom the holder reads. Only holders with the same one may share an answer.
+    pub(crate) fn person(&self) -> &str {
+        self.token.as_ref().map_or("", |(_, name)| name)
+    }
 }
 
 /// The purpose of a secret.

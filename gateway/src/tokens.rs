@@ -1,6 +1,6 @@
-//! The gateway's copy of the valid tokens, and its connections with the keys of deputies.
+//! The gateway's copy of the valid tokens, and its connections with their keys.
 //!
-//! The copy only decides who may read. The masters check each change against the token's own key.
+//! The copy only decides who may log in. The cluster checks each request against the token's own key.
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
@@ -25,15 +25,23 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// The shortest pause between two refreshes, so that wrong tokens cannot load the masters.
 const PAUSE: Duration = Duration::from_millis(100);
 
-const KEPT_CLIENTS: NonZero<usize> = NonZero::new(32).unwrap();
+const KEPT_CLIENTS: NonZero<usize> = NonZero::new(128).unwrap();
 const CLIENT_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The tokens by their keys, each with the time of day at which it ends, and the time at which the
 /// masters were asked.
 type List = (BTreeMap<String, (Token, Duration)>, Option<Instant>);
 
-/// The connections by their keys, each with the time of its last use.
-type Clients = Mutex<LruCache<String, (Cluster, Instant)>>;
+/// The connections by their keys.
+type Clients = Mutex<LruCache<String, Connection>>;
+
+#[derive(Debug)]
+struct Connection {
+    cluster: Cluster,
+    last_use: Instant,
+    /// True if its master may not have a change yet that another connection has made.
+    may_lag: bool,
+}
 
 #[derive(Debug)]
 pub(crate) struct Tokens {
@@ -56,17 +64,20 @@ impl Tokens {
 
     /// Finds the holder of a key. An unknown key may be new, so this first waits for a newer list.
     pub(crate) async fn holder(&self, key: KeyPair) -> Result<Option<Holder>> {
-        let asked = Some(Instant::now());
-        let mut list = self.list.clone();
-        if self.known(&key).is_none() {
-            // A full channel already holds the wish.
-            let _ = self.refresher.try_send(());
-            if timeout(2 * REFRESH_INTERVAL, list.wait_for(|it| it.1 >= asked)).await.is_err() {
-                return Err(Code::Unreachable
-                    .because("the token is not known here, and the masters do not answer"));
-            }
+        if self.known(&key).is_none() && !self.refresh().await {
+            return Err(Code::Unreachable
+                .because("the token is not known here, and the masters do not answer"));
         }
         Ok(self.known(&key))
+    }
+
+    /// Waits for a list that is newer than this call. Returns false if the masters give none.
+    pub(crate) async fn refresh(&self) -> bool {
+        let asked = Some(Instant::now());
+        let mut list = self.list.clone();
+        // A full channel already holds the wish.
+        let _ = self.refresher.try_send(());
+        timeout(2 * REFRESH_INTERVAL, list.wait_for(|it| it.1 >= asked)).await.is_ok()
     }
 
     pub(crate) fn known(&self, key: &KeyPair) -> Option<Holder> {
@@ -79,17 +90,27 @@ impl Tokens {
         })
     }
 
-    /// Returns a connection with this key.
-    pub(crate) fn cluster_of(&self, key: &KeyPair) -> Result<Cluster> {
+    /// Returns a connection with this key, and true if it must catch up with a change.
+    pub(crate) fn cluster_of(&self, key: &KeyPair) -> Result<(Cluster, bool)> {
         let mut clients = self.clients.lock();
         let connect = || {
-            self.cluster
-                .with_key(key.clone())
-                .map(|it| (it.with_timeout(Duration::from_secs(10)), Instant::now()))
+            self.cluster.with_key(key.clone()).map(|cluster| Connection {
+                cluster: cluster.with_timeout(Duration::from_secs(10)),
+                last_use: Instant::now(),
+                may_lag: false,
+            })
         };
         let kept = clients.try_get_or_insert_mut(key.public().to_string(), connect)?;
-        kept.1 = Instant::now();
-        Ok(kept.0.clone())
+        kept.last_use = Instant::now();
+        Ok((kept.cluster.clone(), std::mem::take(&mut kept.may_lag)))
+    }
+
+    /// Records that a holder has changed something.
+    pub(crate) fn note_change(&self, holder: &Holder) {
+        let own = holder.token.as_ref().map(|(key, _)| key.public().to_string());
+        for (key, connection) in self.clients.lock().iter_mut() {
+            connection.may_lag |= own.as_ref() != Some(key);
+        }
     }
 }
 
@@ -117,7 +138,7 @@ fn refresh(
             Err(_) => {}
         }
         let mut clients = clients.lock();
-        while clients.peek_lru().is_some_and(|(_, (_, used))| used.elapsed() > CLIENT_LIFETIME) {
+        while clients.peek_lru().is_some_and(|(_, it)| it.last_use.elapsed() > CLIENT_LIFETIME) {
             clients.pop_lru();
         }
         drop(clients);

@@ -53,6 +53,7 @@ export type Description = {
   cpus: number | null;
   image: string | null;
   inputs: Record<string, unknown>;
+  is_private: boolean;
   is_python: boolean;
   memory_bytes: number | null;
   options: Settings;
@@ -211,6 +212,8 @@ export type Name = {
   file: string;
   kind: NameKind;
   name: string;
+  owner: string;
+  shared: boolean;
 };
 export type NameKind = "file" | "tree";
 export type Node = {

@@ -1,6 +1,6 @@
 // The page of one job: its end, its delays, its failures and its use of resources.
 
-/** @import { Explanation, JobStatus, Report, RunningTask, Tail, TaskMap } from "./api.d.ts" */
+/** @import { Description, Explanation, JobStatus, Report, RunningTask, Tail, TaskMap } from "./api.d.ts" */
 /** @import { Address } from "./charts.js" */
 /** @import { Polled } from "./server.js" */
 import { controls, retry } from "./actions.js";
@@ -39,6 +39,10 @@ export function jobPage(id, query) {
     if (!job) return null;
     const [path, isOver, readsAll] = [`jobs/${job.job}`, hasEnded(job), query.has("all")];
     document.title = `${titleOf(job)} · Remuda`;
+    /** @type {Polled<Description>} */
+    const { value: description, problem } = use(`${path}/description`, 30);
+    if (description?.is_private) return privatePage(job);
+    if (!description && !problem) return null;
     if (shown?.status.job !== job.job) shown = undefined;
     const isCurrent = shown?.status.state === job.state && shown.status.retries.length === job.retries.length;
     const isSettled = isOver && isCurrent && shown?.usage.is_complete &&
@@ -92,6 +96,20 @@ export function jobPage(id, query) {
                 ),
         ),
         running.length > 0 && runningSection(job, running, address),
+    ];
+}
+
+/** The page of another person's job. @param {JobStatus} job */
+function privatePage(job) {
+    /** @type {Polled<TaskMap>} */
+    const { value: map } = use(`jobs/${job.job}/map`);
+    return [
+        head([named(titleOf(job)), badge(stateOf(job))], [
+            h("span", "private to ", named(job.owner)),
+            `submitted ${ago(job.age_seconds)}`,
+        ]),
+        standing(job),
+        section("Tasks", null, h("div.card.squares", map && taskMap(map, [], () => undefined))),
     ];
 }
 

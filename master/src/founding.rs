@@ -21,7 +21,7 @@ use proto::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::error::MasterError;
-use crate::logic::replicated::people::access::{Access, LocalKeys};
+use crate::logic::replicated::people::access::{Access, LocalKeys, POOLS};
 use crate::setup::{consensus_folder, fixed_address, found_with};
 
 /// The time for which an answer counts.
@@ -59,7 +59,7 @@ impl Founders {
             invitations: invitations.map(|(tier, it)| (KeyRole::of(*tier), it.public())).collect(),
         };
         let mut access = Access::founded_locally(first, &keys);
-        access.add_person("pools", self.pools.public(), false);
+        access.add_person(POOLS, self.pools.public(), false);
         self.masters.iter().for_each(|(_, key)| access.add_master((key.public(), node_of(key))));
         access
     }

@@ -256,7 +256,7 @@ impl Filesystem for Connection {
     }
 
     fn access(&self, request: &Request, number: INodeNo, asked: AccessFlags, reply: ReplyEmpty) {
-        // Only access(2) and chdir(2) send this. All users may read. As on other file systems, even
+        // Only access(2) and chdir(2) of a mount for one user send this. That user may read all. As on other file systems, even
         // root cannot execute a file without an execute bit.
         if asked.contains(AccessFlags::W_OK) {
             return reply.error(Errno::EROFS);

@@ -24,7 +24,6 @@ use proto::ids::FileId;
 use proto::status::BlockKind;
 
 use self::building::Builder;
-pub use self::building::Readers;
 pub use self::error::{ImageMountError, ImagesError};
 use self::server::{Served, Server, Table};
 use crate::error::MountError;
@@ -33,6 +32,7 @@ use crate::fuse_session::FuseSession;
 use crate::logic::failed_reads::FailedReads;
 use crate::logic::image::{CollectError, Device, Image, Node, NodeCollector, NodeKind, build};
 use crate::logic::inputs::ResolvedInput;
+use crate::logic::tree::FileOwner;
 use crate::{erofs, mounting};
 
 /// The maximum number of mounted trees.
@@ -66,7 +66,6 @@ struct Trees {
 /// The trees mounted below one folder. Dropping this unmounts them.
 pub struct Images {
     folder: PathBuf,
-    readers: Readers,
     builder: Builder,
     table: Arc<Table>,
     trees: Mutex<Trees>,
@@ -92,7 +91,6 @@ impl Images {
         files: &Arc<Files>,
         hidden: &Path,
         folder: &Path,
-        readers: Readers,
     ) -> Result<Images, ImagesError> {
         clean_trees(folder);
         let folder = made(folder, 0o711)?;
@@ -104,7 +102,8 @@ impl Images {
         };
         let hidden = mounting::prepare(&hidden).map_err(MountError::from)?;
         let table = Arc::new(Table::new(Arc::clone(files)));
-        let server = Server::new(Arc::clone(&table), Readers::default().owner);
+        let own = FileOwner::of_process();
+        let server = Server::new(Arc::clone(&table), (own.uid, own.gid));
         let serving = FuseSession::start(
             server,
             hidden,
@@ -114,7 +113,7 @@ impl Images {
         )?;
         let builder = Builder::new(Arc::clone(files));
         let trees = Mutex::default();
-        let images = Images { folder, readers, builder, table, trees, serving };
+        let images = Images { folder, builder, table, trees, serving };
         images.probe().map_err(ImagesError::Probe)?;
         Ok(images)
     }
@@ -131,7 +130,8 @@ impl Images {
         let link = NodeKind::Link { target: b"target".to_vec() };
         let nodes = [node("", NodeKind::Folder), node("link", link)];
         let mut trees = self.trees();
-        self.mount(&mut trees, "probe", build(&nodes, self.readers.owner, [1; 16])?)?;
+        let own = FileOwner::of_process();
+        self.mount(&mut trees, "probe", build(&nodes, (own.uid, own.gid), [1; 16])?)?;
         let path = self.folder.join("probe").join("link");
         let read = fs::read_link(&path);
         self.unmount_tree(&mut trees, "probe");
@@ -145,14 +145,15 @@ impl Images {
 
     /// Mounts `inputs` for `holder` until [`Images::hide`], and returns their path.
     ///
-    /// Holders of equal inputs share one mount. The call blocks until all tree files of the inputs
+    /// Holders of equal inputs with one owner share a mount. The call blocks until all tree files of the inputs
     /// are fetched.
     pub fn show(
         &self,
         holder: u64,
         inputs: &[(String, ResolvedInput)],
+        owner: FileOwner,
     ) -> Result<PathBuf, ImageMountError> {
-        self.stand(digest(inputs), Some(holder), || NodeCollector::of_inputs(inputs))
+        self.stand(digest(inputs, owner), owner, Some(holder), || NodeCollector::of_inputs(inputs))
     }
 
     /// Mounts `inputs` without a holder, until [`Images::unmount_idle`] finds them unused.
@@ -160,14 +161,16 @@ impl Images {
         &self,
         inputs: &[(String, ResolvedInput)],
     ) -> Result<PathBuf, ImageMountError> {
-        self.stand(digest(inputs), None, || NodeCollector::of_inputs(inputs))
+        let owner = FileOwner::of_process();
+        self.stand(digest(inputs, owner), owner, None, || NodeCollector::of_inputs(inputs))
     }
 
     /// Mounts one tree like [`Images::mount_shared`]. `length` is the size of its tree file.
     pub fn mount_shared_tree(&self, tree: FileId, length: u64) -> Result<PathBuf, ImageMountError> {
         // No input has an empty name, so this digest cannot match a set of inputs.
-        let digest = digest(&[(String::new(), ResolvedInput::Tree { tree, length })]);
-        self.stand(digest, None, || Ok(NodeCollector::of_tree(tree, Some(length))))
+        let owner = FileOwner::of_process();
+        let digest = digest(&[(String::new(), ResolvedInput::Tree { tree, length })], owner);
+        self.stand(digest, owner, None, || Ok(NodeCollector::of_tree(tree, Some(length))))
     }
 
     /// Unmounts the lent trees that were not used since the previous calls.
@@ -195,6 +198,7 @@ impl Images {
     fn stand(
         &self,
         digest: Digest,
+        owner: FileOwner,
         holder: Option<u64>,
         gather: impl FnOnce() -> Result<NodeCollector, CollectError>,
     ) -> Result<PathBuf, ImageMountError> {
@@ -203,7 +207,7 @@ impl Images {
             return Ok(path);
         }
         let uuid = digest.to_uuid().to_be_bytes();
-        let image = self.builder.build(gather()?, self.readers, uuid)?;
+        let image = self.builder.build(gather()?, owner, uuid)?;
         let mut trees = self.trees();
         // Another thread may have mounted it meanwhile.
         if let Some(path) = self.hold(&mut trees, &name, holder) {
@@ -345,9 +349,9 @@ impl Drop for Images {
     }
 }
 
-/// Returns the digest that identifies a set of inputs.
-fn digest(inputs: &[(String, ResolvedInput)]) -> Digest {
-    let mut bytes = Vec::new();
+/// Returns the digest that identifies a set of inputs with their owner.
+fn digest(inputs: &[(String, ResolvedInput)], owner: FileOwner) -> Digest {
+    let mut bytes = [owner.uid, owner.gid].map(u32::to_le_bytes).concat();
     for (name, input) in inputs {
         bytes.extend_from_slice(&(name.len() as u64).to_le_bytes());
         bytes.extend_from_slice(name.as_bytes());

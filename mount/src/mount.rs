@@ -18,10 +18,11 @@ use crate::error::MountError;
 use crate::files::Files;
 use crate::fuse::Connection;
 use crate::fuse_session::FuseSession;
-use crate::images::{Images, ImagesError, Readers, clean_trees};
+use crate::images::{Images, ImagesError, clean_trees};
 use crate::logic::failed_reads::FailedReads;
 use crate::logic::inodes::Inode;
 use crate::logic::inputs::{INPUTS, InvalidInput, ResolvedInput};
+use crate::logic::tree::FileOwner;
 use crate::mounting;
 use crate::remote_store::{Cluster, RemoteStore};
 use crate::result_trees::ResultTrees;
@@ -138,8 +139,7 @@ impl Mount {
         let limit = config.cache_bytes;
         let blocks = Blocks::new(cache, found, limit, Arc::clone(&origin), fetchers);
         let files = Files::new(Arc::new(blocks), origin, workers("mount-lookup", RESOLVERS)?);
-        let owner = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
-        let view = Arc::new(View::new(Arc::new(files), owner, scope));
+        let view = Arc::new(View::new(Arc::new(files), FileOwner::of_process(), scope));
         let invalidations = workers("mount-forget", 1)?;
         let blocks = Arc::clone(view.files().blocks());
         let sharing = Arc::new(Sharing { blocks, thread: workers("mount-share", 1)? });
@@ -170,7 +170,7 @@ impl Mount {
     pub fn mount_trees(&mut self) -> Result<(), ImagesError> {
         let hidden = self.cache.join(IMAGES);
         let folder = self.cache.join(TREES);
-        let images = Arc::new(self.start_images(&hidden, &folder, Readers::default())?);
+        let images = Arc::new(self.start_images(&hidden, &folder)?);
         let (end, ended) = channel();
         let lent = Arc::clone(&images);
         let thread = std::thread::Builder::new().name("mount-idle".to_owned());
@@ -198,7 +198,7 @@ impl Mount {
         self.serving.at()
     }
 
-    /// Serves `inputs` at `jobs/<job>/inputs` until [`Mount::remove_job`].
+    /// Serves `inputs` at `jobs/<job>/inputs` until [`Mount::remove_job`], to `owner` alone.
     ///
     /// Another call with the same inputs has no effect; different inputs replace the folder. For a
     /// job that was not added, the mount gets the inputs from the masters.
@@ -206,8 +206,9 @@ impl Mount {
         &self,
         job: JobId,
         inputs: &[(String, ResolvedInput)],
+        owner: FileOwner,
     ) -> Result<(), InvalidInput> {
-        if self.view.add_job(job, inputs)? {
+        if self.view.add_job(job, inputs, owner)? {
             forget_job(self.serving.notifier(), job);
         }
         Ok(())
@@ -217,11 +218,16 @@ impl Mount {
     ///
     /// # Errors
     /// Fails if a folder is not one of this mount.
-    pub fn add_aliases(&self, job: JobId, aliases: &Aliases) -> std::io::Result<()> {
+    pub fn add_aliases(
+        &self,
+        job: JobId,
+        aliases: &Aliases,
+        owner: FileOwner,
+    ) -> std::io::Result<()> {
         if !aliases.are_on(self.serving.device()) {
             return Err(std::io::Error::other("the mount that shows inputs was made again"));
         }
-        self.view.add_tree(job, aliases.tree.clone());
+        self.view.add_tree(job, aliases.tree.clone(), owner);
         Ok(())
     }
 
@@ -281,13 +287,8 @@ impl Mount {
     ///
     /// # Errors
     /// [`ImagesError`] if the kernel or this process's privileges do not allow it.
-    pub fn start_images(
-        &self,
-        hidden: &Path,
-        folder: &Path,
-        readers: Readers,
-    ) -> Result<Images, ImagesError> {
-        Images::start(self.view.files(), hidden, folder, readers)
+    pub fn start_images(&self, hidden: &Path, folder: &Path) -> Result<Images, ImagesError> {
+        Images::start(self.view.files(), hidden, folder)
     }
 
     /// Returns the totals since the start.

@@ -16,6 +16,7 @@ use rustix::mount::{MountFlags, UnmountFlags};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 
 use crate::logic::mounts::{self, Mounted};
+use crate::logic::tree::FileOwner;
 
 /// The file system type of our mounts.
 const KIND: &str = "fuse.remuda";
@@ -81,7 +82,7 @@ fn folder_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) 
 /// The users who may access a mount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Visible {
-    /// Every user of the machine.
+    /// Every user of the machine, as far as the modes of the files let them.
     ToAll,
     /// Only the user who mounted it.
     ToOwner,
@@ -93,6 +94,13 @@ impl Visible {
     /// not try.
     pub(crate) fn for_tasks() -> Visible {
         if rustix::process::geteuid().is_root() { Visible::ToAll } else { Visible::ToOwner }
+    }
+
+    fn options(self) -> &'static str {
+        match self {
+            Visible::ToAll => ",allow_other,default_permissions",
+            Visible::ToOwner => "",
+        }
     }
 }
 
@@ -210,7 +218,7 @@ pub(crate) fn mount(at: &Path, visible: Visible) -> Result<OwnedFd, MountingErro
 }
 
 fn mount_ourselves(device: &File, at: &Path, visible: Visible) -> rustix::io::Result<()> {
-    let all = if visible == Visible::ToAll { ",allow_other" } else { "" };
+    let all = visible.options();
     let options = format!(
         "fd={},rootmode=40000,user_id={},group_id={},subtype=remuda{all}",
         device.as_raw_fd(),
@@ -225,7 +233,7 @@ fn mount_ourselves(device: &File, at: &Path, visible: Visible) -> rustix::io::Re
 /// Mounts through `fusermount3`, which passes the connection's descriptor back over a socket.
 fn mount_by_helper(at: &Path, visible: Visible) -> Result<OwnedFd, MountingError> {
     let refused = |why: String| MountingError::Refused { at: at.to_owned(), why };
-    let all = if visible == Visible::ToAll { ",allow_other" } else { "" };
+    let all = visible.options();
     let options = format!("ro,nosuid,nodev,fsname=remuda,subtype=remuda{all}");
     let (ours, its) = UnixStream::pair().map_err(|error| refused(error.to_string()))?;
     let child = Command::new("fusermount3")
@@ -338,5 +346,14 @@ pub(crate) fn set_read_ahead(name: &str, kib: u32) {
     let path = format!("/sys/class/bdi/{name}/read_ahead_kb");
     if let Err(error) = fs::write(&path, kib.to_string()) {
         tracing::debug!(path, %error, "the kernel's read-ahead stays as it is");
+    }
+}
+
+impl FileOwner {
+    /// Returns the user and the group of this process.
+    #[must_use]
+    pub fn of_process() -> FileOwner {
+        let uid = rustix::process::geteuid().as_raw();
+        FileOwner { uid, gid: rustix::process::getegid().as_raw() }
     }
 }

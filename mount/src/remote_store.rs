@@ -211,6 +211,7 @@ impl From<ClientError> for RemoteError {
             | ClientError::Call(CallFailure::Refused { code: ErrorCode::NotFound, .. }) => {
                 RemoteError::Absent
             }
+            private if private.is_private() => RemoteError::Absent,
             other => RemoteError::Failed(node::log::chain(&other)),
         }
     }

@@ -31,7 +31,10 @@ use crate::logic::inodes::{Inode, Inodes, Part, PartId, PartKey, Source};
 use crate::logic::inputs::{InvalidInput, ResolvedInput, tree_of};
 use crate::logic::listing::Listing;
 use crate::logic::read_ahead::ReadAhead;
-use crate::logic::tree::{EntryKind, FILE_MODE, FOLDER_MODE, Item, LINK_MODE, NO_TIME, Tree};
+use crate::logic::tree::{
+    EntryKind, FILE_MODE, FOLDER_MODE, FileOwner, Item, LINK_MODE, NO_TIME, PRIVATE_FOLDER_MODE,
+    Tree,
+};
 use crate::refusal::Refusal;
 use crate::remote_store::RemoteError;
 use crate::requester::Requester;
@@ -103,8 +106,8 @@ pub(crate) struct View {
     failures: Mutex<BTreeMap<JobId, FailedReads>>,
     /// The mounter of trees, if the system supports it.
     lending: OnceLock<TreeMounter>,
-    /// The user and group that own all files.
-    owner: (u32, u32),
+    /// The owner of all files but those of added jobs.
+    owner: FileOwner,
 }
 
 // No update under these locks can panic halfway, so ignore poisoning.
@@ -113,7 +116,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl View {
-    pub(crate) fn new(files: Arc<Files>, owner: (u32, u32), scope: Scope) -> View {
+    pub(crate) fn new(files: Arc<Files>, owner: FileOwner, scope: Scope) -> View {
         View {
             scope,
             files,
@@ -137,21 +140,24 @@ impl View {
         &self,
         job: JobId,
         inputs: &[(String, ResolvedInput)],
+        owner: FileOwner,
     ) -> Result<bool, InvalidInput> {
-        Ok(self.add_tree(job, tree_of(inputs)?))
+        Ok(self.add_tree(job, tree_of(inputs)?, owner))
     }
 
     /// Like [`View::add_job`], with the tree of the job's folder.
-    pub(crate) fn add_tree(&self, job: JobId, tree: Tree) -> bool {
+    pub(crate) fn add_tree(&self, job: JobId, tree: Tree, owner: FileOwner) -> bool {
         let source = Source::Given(Arc::new(tree));
         let origin = PartKey::Job(job);
         let mut inodes = lock(&self.inodes);
         let known = inodes.find(&origin).and_then(|part| inodes.part(part));
-        let is_another = known.is_some_and(|part| part.source != source);
+        let is_another =
+            known.is_some_and(|part| part.source != source || part.owner != Some(owner));
         if is_another {
             inodes.release(&origin);
         }
-        let part = inodes.enter(origin, || job_part(source));
+        let make = || Part { mode: PRIVATE_FOLDER_MODE, owner: Some(owner), ..job_part(source) };
+        let part = inodes.enter(origin, make);
         inodes.keep(part);
         lock(&self.failures).entry(job).or_default();
         is_another
@@ -287,12 +293,13 @@ impl View {
         let parent = Inode::of(part, item.parent);
         let mut inodes = lock(&self.inodes);
         let original = inodes.original_of(part);
+        let owner = inodes.part(part)?.owner;
         let shown = match &item.what {
             EntryKind::Tree { tree, length } => {
                 let source = Source::Stored { tree: *tree, length: Some(*length) };
                 let Item { mode, modified, .. } = *item;
                 let parent_of_original = Inode::of(original, item.parent);
-                let make = || Part { source, parent: parent_of_original, mode, modified };
+                let make = || Part { source, parent: parent_of_original, mode, modified, owner };
                 let mut inner = inodes.enter(PartKey::Inside(Inode::of(original, number)), make);
                 if original != part {
                     inner = inodes.enter_alias(inode, parent, inner)?;
@@ -307,7 +314,7 @@ impl View {
             EntryKind::File { .. } => Inode::of(original, number),
             EntryKind::Link { .. } | EntryKind::Folder { .. } => inode,
         };
-        let attributes = self.item(shown, item);
+        let attributes = owned(self.item(shown, item), owner);
         Some(Entry { attributes, lives: UNCHANGING })
     }
 
@@ -351,8 +358,8 @@ impl View {
             perm: mode,
             // For a folder, 1 means that the number of subfolders is unknown.
             nlink: 1,
-            uid: self.owner.0,
-            gid: self.owner.1,
+            uid: self.owner.uid,
+            gid: self.owner.gid,
             rdev: 0,
             // Programs use this as their read size.
             blksize: 1 << 17,
@@ -366,12 +373,13 @@ impl View {
             Source::Given(tree) => tree.item(0),
             Source::Stored { .. } => None,
         };
-        match root {
+        let attributes = match root {
             Some(item @ Item { what: EntryKind::File { .. } | EntryKind::Link { .. }, .. }) => {
                 self.item(inode, item)
             }
             _ => self.folder(inode, part.mode, part.modified),
-        }
+        };
+        owned(attributes, part.owner)
     }
 
     /// Returns the entry for the root of an origin's part, creating the part if needed.
@@ -426,13 +434,20 @@ impl View {
                     FileKind::File(length) => {
                         let source =
                             Source::Given(Arc::new(Tree::of_file(file, length, BY_UUID_MODE)));
-                        Part { source, parent: Inode::FILES, mode: BY_UUID_MODE, modified: None }
+                        Part {
+                            source,
+                            parent: Inode::FILES,
+                            mode: BY_UUID_MODE,
+                            modified: None,
+                            owner: None,
+                        }
                     }
                     FileKind::Tree(length) => Part {
                         source: Source::Stored { tree: file, length: Some(length) },
                         parent: Inode::FILES,
                         mode: FOLDER_MODE,
                         modified: None,
+                        owner: None,
                     },
                 })
             });
@@ -536,7 +551,8 @@ impl View {
         self.with_tree(requester, part, move |tree| {
             then(tree.and_then(|tree| {
                 let item = tree.item(number).ok_or(Refusal::Unknown)?;
-                Ok((view.item(inode, item), UNCHANGING))
+                let owner = lock(&view.inodes).part(part).ok_or(Refusal::Unknown)?.owner;
+                Ok((owned(view.item(inode, item), owner), UNCHANGING))
             }));
         });
     }
@@ -562,8 +578,12 @@ impl View {
     }
 }
 
+fn owned(attributes: FileAttr, owner: Option<FileOwner>) -> FileAttr {
+    owner.map_or(attributes, |FileOwner { uid, gid }| FileAttr { uid, gid, ..attributes })
+}
+
 fn job_part(source: Source) -> Part {
-    Part { source, parent: Inode::JOBS, mode: FOLDER_MODE, modified: None }
+    Part { source, parent: Inode::JOBS, mode: FOLDER_MODE, modified: None, owner: None }
 }
 
 fn named_part(named: &Named) -> Part {
@@ -576,7 +596,7 @@ fn named_part(named: &Named) -> Part {
         let tree = Tree::of_file(pointer.file, pointer.length, FILE_MODE);
         (Source::Given(Arc::new(tree)), FILE_MODE)
     };
-    Part { source, parent: Inode::NAMES, mode, modified: None }
+    Part { source, parent: Inode::NAMES, mode, modified: None, owner: None }
 }
 
 /// Parses a UUID in its canonical form only, so that no file has two names.

@@ -196,7 +196,7 @@ impl KeyFile {
 }
 
 /// Returns true for a key file, a backup, and the folder of a local cluster or of a node. Uploads
-/// leave these out, because every member can read what is stored.
+/// leave these out, because whoever gets the address of a stored key could use it.
 #[must_use]
 pub fn holds_keys(path: &Path) -> bool {
     path.metadata().is_ok_and(|it| holds_keys_with(path, it.mode(), open_regular))

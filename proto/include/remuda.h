@@ -420,6 +420,7 @@ struct worker_request_extended {
     uint64_t description_length;
     uint8_t may_hand_back;
     uint8_t may_overlap;
+    uint8_t separates_people;
 };
 
 /* As given. Reports the outcome of a range of tasks. Reports are sent in numbered *status
@@ -696,6 +697,7 @@ struct job_describe {
     uint64_t job_uuid_lower;
     uint64_t seen_index;
     uint64_t selector_length;
+    uint8_t takes_outline;
 };
 
 /* A job as it was submitted, with each name replaced by the file or tree that it pointed to at
@@ -711,6 +713,8 @@ struct job_described {
     uint64_t program_length;
     uint64_t num_input_files;
     uint64_t description_length;
+    uint8_t is_outline;
+    uint8_t is_foreign;
 };
 
 /* Holds, releases, reprioritizes or forgets a job. Answered by `job_status` with the state after
@@ -774,6 +778,7 @@ struct key_range {
     uint64_t seen_index;
     uint64_t prefix_length;
     uint64_t after_length;
+    uint8_t is_lookup;
 };
 
 /* A key and its value. */
@@ -783,6 +788,8 @@ struct key_entry {
     uint64_t version;
     uint64_t key_length;
     uint64_t value_length;
+    uint8_t is_shared;
+    uint64_t owner_length;
 };
 
 /* Replaces the segments of a merge with one durable segment that holds their accepted results.
@@ -1124,6 +1131,7 @@ struct worker_heartbeat {
     uint32_t stretch_ms;
     uint8_t is_for_upkeep;
     uint8_t proves_live_sets;
+    uint8_t can_separate_people;
 };
 
 /* Answers `worker_heartbeat`. */
@@ -1347,6 +1355,7 @@ struct job_news {
     uint8_t is_more;
     uint64_t status_length;
     uint64_t range_count;
+    uint8_t is_private;
 };
 
 /* Reports that the client has read its jobs in a range of UUIDs. The masters forget the jobs in
@@ -2079,6 +2088,7 @@ struct owner_shares {
     struct envelope envelope;
     uint64_t weight_count;
     uint64_t rank_count;
+    uint8_t separates_people;
 };
 
 /* Requests a piece of the masters' state. Refused with `lapsed` if the master no longer has the
@@ -2165,6 +2175,8 @@ struct heard_list {
     struct envelope envelope;
     uint64_t worker_count;
     uint64_t statuses_length;
+    uint64_t mixing_count;
+    uint8_t separates_people;
 };
 
 /* Asks a node to check its machine, for `remuda doctor`. Answered at once by `node_checked`. The
@@ -3027,6 +3039,8 @@ enum remuda_error_code {
     REMUDA_ERROR_CODE_NAMESAKE = 114,
     /* The sender's data folder is older than the masters remember it. */
     REMUDA_ERROR_CODE_OUTDATED = 115,
+    /* The job or the name is private to another person. */
+    REMUDA_ERROR_CODE_PRIVATE = 116,
 };
 
 enum remuda_task_state {
@@ -3355,7 +3369,7 @@ static_assert(sizeof(struct task_outcome) == 26, "packed");
 static_assert(sizeof(struct task_range) == 16, "packed");
 static_assert(sizeof(struct watched_job) == 40, "packed");
 static_assert(sizeof(struct worker_request) == 57, "packed");
-static_assert(sizeof(struct worker_request_extended) == 172, "packed");
+static_assert(sizeof(struct worker_request_extended) == 173, "packed");
 static_assert(sizeof(struct worker_status) == 42, "packed");
 static_assert(sizeof(struct worker_status_extended) == 155, "packed");
 static_assert(sizeof(struct file_request) == 41, "packed");
@@ -3378,15 +3392,15 @@ static_assert(sizeof(struct task_query) == 93, "packed");
 static_assert(sizeof(struct task_outcomes) == 97, "packed");
 static_assert(sizeof(struct segment_query) == 97, "packed");
 static_assert(sizeof(struct segment_list) == 97, "packed");
-static_assert(sizeof(struct job_describe) == 89, "packed");
-static_assert(sizeof(struct job_described) == 114, "packed");
+static_assert(sizeof(struct job_describe) == 90, "packed");
+static_assert(sizeof(struct job_described) == 116, "packed");
 static_assert(sizeof(struct job_change) == 86, "packed");
 static_assert(sizeof(struct explain_query) == 89, "packed");
 static_assert(sizeof(struct explain_reply) == 89, "packed");
 static_assert(sizeof(struct key_transaction) == 97, "packed");
 static_assert(sizeof(struct key_result) == 66, "packed");
-static_assert(sizeof(struct key_range) == 85, "packed");
-static_assert(sizeof(struct key_entry) == 81, "packed");
+static_assert(sizeof(struct key_range) == 86, "packed");
+static_assert(sizeof(struct key_entry) == 90, "packed");
 static_assert(sizeof(struct segment_merge) == 145, "packed");
 static_assert(sizeof(struct segment_merged) == 66, "packed");
 static_assert(sizeof(struct node_forget) == 89, "packed");
@@ -3411,7 +3425,7 @@ static_assert(sizeof(struct feed_batch) == 114, "packed");
 static_assert(sizeof(struct ranges_lost) == 97, "packed");
 static_assert(sizeof(struct ranges_unfinished) == 73, "packed");
 static_assert(sizeof(struct worker_status_reply) == 93, "packed");
-static_assert(sizeof(struct worker_heartbeat) == 196, "packed");
+static_assert(sizeof(struct worker_heartbeat) == 197, "packed");
 static_assert(sizeof(struct worker_heartbeat_reply) == 93, "packed");
 static_assert(sizeof(struct task_free) == 82, "packed");
 static_assert(sizeof(struct task_settled) == 73, "packed");
@@ -3432,7 +3446,7 @@ static_assert(sizeof(struct register_activate) == 65, "packed");
 static_assert(sizeof(struct register_activated) == 65, "packed");
 static_assert(sizeof(struct done) == 65, "packed");
 static_assert(sizeof(struct job_watch) == 82, "packed");
-static_assert(sizeof(struct job_news) == 106, "packed");
+static_assert(sizeof(struct job_news) == 107, "packed");
 static_assert(sizeof(struct jobs_read) == 105, "packed");
 static_assert(sizeof(struct awaited_query) == 74, "packed");
 static_assert(sizeof(struct awaited_list) == 73, "packed");
@@ -3504,7 +3518,7 @@ static_assert(sizeof(struct owner_query) == 65, "packed");
 static_assert(sizeof(struct owner_entry) == 119, "packed");
 static_assert(sizeof(struct owner_bytes) == 81, "packed");
 static_assert(sizeof(struct job_rank) == 85, "packed");
-static_assert(sizeof(struct owner_shares) == 73, "packed");
+static_assert(sizeof(struct owner_shares) == 74, "packed");
 static_assert(sizeof(struct backup_query) == 73, "packed");
 static_assert(sizeof(struct backup_piece) == 105, "packed");
 static_assert(sizeof(struct member_query) == 65, "packed");
@@ -3513,7 +3527,7 @@ static_assert(sizeof(struct member_remove) == 73, "packed");
 static_assert(sizeof(struct backup_hold) == 82, "packed");
 static_assert(sizeof(struct node_drain) == 90, "packed");
 static_assert(sizeof(struct heard_query) == 66, "packed");
-static_assert(sizeof(struct heard_list) == 73, "packed");
+static_assert(sizeof(struct heard_list) == 82, "packed");
 static_assert(sizeof(struct node_check) == 105, "packed");
 static_assert(sizeof(struct node_checked) == 73, "packed");
 static_assert(sizeof(struct drain_notice) == 57, "packed");

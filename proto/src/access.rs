@@ -1,9 +1,10 @@
-//! Public keys, their roles, and the rule for who may send which message.
+//! Public keys, their roles, and the rules for who may send which message and read whose data.
 //!
-//! The `from` column of the [catalogue](crate::catalogue) is the table of rights. See
+//! The `from` and `audience` columns of the [catalogue](crate::catalogue) are the table of rights. See
 //! `docs/concepts/security.md`.
 
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -109,6 +110,57 @@ impl OwnerId {
         let [id, _]: [u128; 2] = bytemuck::cast(digest);
         if name.is_empty() { OwnerId::NONE } else { OwnerId(id) }
     }
+
+    /// Returns the user and group ID under which a shared worker runs this person's tasks.
+    #[must_use]
+    pub fn user_id(self) -> u32 {
+        TASK_USERS.start + (self.0 % TASK_USERS.len() as u128) as u32
+    }
+}
+
+/// The user IDs of people's tasks. Neither distributions nor systemd give out IDs of this range.
+pub const TASK_USERS: Range<u32> = 0x7000_0000..0x7800_0000;
+
+/// The key of the setting with which all members of a closed cluster read everything.
+pub const MEMBERS_READ_ALL_KEY: &[u8] = b"setting/members_read_all";
+
+/// What an admin can do about shared workers that cannot keep people apart.
+pub const MIXING_REMEDIES: &str = "run shared workers as root, or let each person start their own; if \
+    all members may read everything, `remuda cluster setting members_read_all 1`";
+
+/// Whose jobs, files and results a key reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reader {
+    /// An admin or an invited node, and everybody in a cluster that is open or has `members_read_all`.
+    All,
+    /// A person, or a token or a personal worker of theirs.
+    Person(OwnerId),
+}
+
+impl Reader {
+    /// Returns the reader that a sender is. It has no permit in an open cluster.
+    #[must_use]
+    pub fn of(permit: Option<Permit>) -> Reader {
+        match permit.map_or(OwnerId::NONE, |permit| permit.owner) {
+            OwnerId::NONE => Reader::All,
+            person => Reader::Person(person),
+        }
+    }
+
+    /// Returns true if this reader may read what belongs to `owner`. What has no owner is the admins'.
+    #[must_use]
+    pub fn may_read(self, owner: impl Into<OwnerId>) -> bool {
+        match self {
+            Reader::All => true,
+            Reader::Person(person) => person == owner.into(),
+        }
+    }
+}
+
+impl From<&str> for OwnerId {
+    fn from(name: &str) -> OwnerId {
+        OwnerId::of(name)
+    }
 }
 
 /// The facts about a key that every node needs.
@@ -119,7 +171,7 @@ pub struct Permit {
     pub role: KeyRole,
     /// The node that has the key, or nil for a person or an invitation.
     pub node: NodeId,
-    /// The person whose tasks a personal worker runs.
+    /// The only person whose data the key reads, and whose tasks it runs. See [`Reader`].
     pub owner: OwnerId,
 }
 
@@ -179,6 +231,12 @@ impl KeyRole {
             KeyRole::Viewer => Role::Gateway,
             _ => Role::Client,
         }
+    }
+
+    /// Returns true for the key of a person who is no admin, of a token, or of a gateway.
+    #[must_use]
+    pub const fn is_of_person(self) -> bool {
+        matches!(self, KeyRole::Person | KeyRole::Deputy | KeyRole::Viewer)
     }
 
     /// Returns true if the key may connect.

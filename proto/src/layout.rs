@@ -34,6 +34,21 @@ impl Rule {
     }
 }
 
+/// Who may get the content of a message in a closed cluster. For a query, it is that of the answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// Every key. The message has nothing of a person beyond what the queue shows.
+    Members,
+    /// The keys that may read the job, name or secret that it is about. Others are refused.
+    Owner,
+    /// Every key, without what that key may not read.
+    Filtered,
+    /// Whoever knows the address of the block.
+    Address,
+    /// Only the keys that read everything.
+    Admins,
+}
+
 /// The header of every record: a given struct of 25 bytes, packed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Pod, Zeroable)]
 #[repr(C, packed)]
@@ -95,6 +110,7 @@ pub struct Layout {
     pub name: &'static str,
     /// The doc comment of the message.
     pub meaning: &'static str,
+    pub audience: Audience,
     /// The senders of the message; see [`crate::access`].
     pub from: &'static str,
     /// The tier that receives the message.

@@ -12,6 +12,11 @@ use crate::wire::WireUuid;
 /// The prefix of the keys of all names.
 pub const PREFIX: &[u8] = b"name/";
 
+const MODE_PREFIX: &[u8] = b"mode/";
+
+/// The prefix of [`shared_key`].
+pub const SHARED_PREFIX: &[u8] = b"shared/";
+
 /// The key that pauses garbage collection while it exists. A restore sets it.
 pub const PAUSED_KEY: &[u8] = b"setting/deletion_paused";
 
@@ -128,7 +133,19 @@ impl Pointer {
 /// by the mode (16 bits, little-endian).
 #[must_use]
 pub fn mode_key(name: &str) -> Vec<u8> {
-    format!("mode/{name}").into_bytes()
+    [MODE_PREFIX, name.as_bytes()].concat()
+}
+
+/// Returns the key that exists while all members may read a name. It goes with the name.
+#[must_use]
+pub fn shared_key(name: &[u8]) -> Vec<u8> {
+    [SHARED_PREFIX, name].concat()
+}
+
+/// Returns the name that a key is about: as its target, its permissions, or its being shared.
+#[must_use]
+pub fn subject_of(key: &[u8]) -> Option<&[u8]> {
+    [PREFIX, MODE_PREFIX, SHARED_PREFIX].into_iter().find_map(|prefix| key.strip_prefix(prefix))
 }
 
 #[cfg(test)]

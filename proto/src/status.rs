@@ -241,6 +241,8 @@ wire_enum! {
         Namesake = 114 "namesake",
         /// The sender's data folder is older than the masters remember it.
         Outdated = 115 "outdated",
+        /// The job or the name is private to another person.
+        Private = 116 "private",
     }
 }
 

@@ -425,11 +425,14 @@ class Client:
         """Stores a value once, for many calls. The calls on a machine share its arrays' memory."""
         return Ref(self._connection(), value)
 
-    def upload(self, path: StrPath, name: str | None = None) -> File:
+    def upload(self, path: StrPath, name: str | None = None, *, shared: bool = False) -> File:
         """Stores a file, folder or URL. With a `name` it stays, as "name:NAME" and "remuda://NAME".
 
         A link that leads out of a folder brings its target. Sockets and pipes are left out.
+        With `shared`, all members of a closed cluster can read the name.
         """
+        if shared and name is None:
+            raise ValueError("shared=True needs a name")
         connection, path = self._connection(), os.fspath(path)
         if _remote.is_url(path):
             stored = _remote.stored(connection, "data", path, self._options.replicas)
@@ -457,6 +460,8 @@ class Client:
                     raise
                 stored.renew(connection)
                 connection.files.set_name(name, named, lowest_round([stored.stamp]), None)
+            if shared:
+                connection.files.share_name(name)
             file._stored().release()
             stored.release()
         return file

@@ -140,7 +140,7 @@ class LocalStates:
             return f"{found.st_size} {found.st_mode:o} {found.st_mtime_ns}"
         # The last part tells apart two files of equal size and time, but also two copies of one.
         stamp = f"{found.st_size} {found.st_mtime_ns}/{found.st_ctime_ns}"
-        # All members of a cluster see the digest, and could guess a password from it.
+        # Whoever reads the job sees the digest, and could guess a password from it.
         is_private = not found.st_mode & stat.S_IROTH or "/." in path or path.endswith(".env")
         if kind == WRITE or is_private or found.st_size > _HASHED_BYTES:
             return stamp

@@ -238,6 +238,11 @@ impl Files {
         })
     }
 
+    /// Lets all members read a name.
+    fn share_name(&self, py: Python<'_>, name: String) -> PyResult<()> {
+        self.0.run(py, move |client| client.share_name(&name))
+    }
+
     /// Sets or removes a name. If `version` is given, does so only if the name still has that
     /// version; 0 means that the name must not exist.
     fn set_name(

@@ -1,11 +1,13 @@
 import contextlib
 import os
+import shutil
 import signal
-import socket
 import subprocess
 import sys
+import tempfile
 
 import pytest
+from browsing import browser_page, expect
 
 SCRIPT = """
 import remuda
@@ -37,14 +39,15 @@ def shell(tmp_path):
             stack.callback(process.wait, 60)
             stack.callback(process.send_signal, signal.SIGTERM)
 
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
-        master = f"REMUDA_NODE_DATA=master REMUDA_NODE_LISTEN=tcp://127.0.0.1:{port} remuda"
+        # On Unix sockets, a worker that runs all tasks as one user serves everybody.
+        sockets = stack.enter_context(tempfile.TemporaryDirectory())
+        master = f"REMUDA_NODE_DATA=master REMUDA_NODE_LISTEN=ipc://{sockets}/master remuda"
         lines = run(f"{master} cluster init --closed").stderr.splitlines()
         serve(f"{master} serve master")
         run(next(line for line in lines if "remuda join" in line) + " --name ada")
         for tier in ("storage", "balancer", "worker"):
-            serve(f"REMUDA_NODE_DATA={tier} " + run(f"remuda invite {tier}").stdout)
+            place = f"REMUDA_NODE_DATA={tier} REMUDA_NODE_LISTEN=ipc://{sockets}/{tier} "
+            serve(place + run(f"remuda invite {tier}").stdout)
         yield run
 
 
@@ -102,15 +105,76 @@ def test_calls_get_secrets_and_with_access_submit_calls(shell, tmp_path):
     assert shell(search, check=False).returncode == 1
 
 
-def test_an_admin_destroys_no_job_by_a_shared_name(shell):
+def test_a_name_means_the_own_job_also_for_an_admin(shell):
     submit = "remuda submit --wait --name fit -- true"
-    shell(f"{submit} && remuda invite anna | XDG_CONFIG_HOME=$PWD/anna remuda join")
+    own = shell(submit).stdout.strip()
+    shell("remuda invite anna | XDG_CONFIG_HOME=$PWD/anna remuda join")
     other = shell(f"XDG_CONFIG_HOME=$PWD/anna {submit}").stdout.strip()
-    for method in ("cancel", "forget"):
-        code = f'import remuda; remuda.Client().job("fit").{method}()'
-        refused = shell(f"{sys.executable} -c '{code}'", check=False)
-        assert f"and of job {other} of anna" in refused.stderr
-    shell(f"remuda status {other}")
+    shell(f"""{sys.executable} -c 'import remuda; remuda.Client().job("fit").forget()'""")
+    assert [shell(f"remuda status {job}", check=False).returncode for job in (own, other)] == [1, 0]
+
+
+OF_ANNA = """
+import remuda
+client = remuda.Client()
+client.upload("anna.py", "kept")
+client.upload("anna.py", "open", shared=True)
+job = client.map(str.upper, ["mark"])
+list(job)
+print(job.id)
+"""
+
+# The masters do not see the jobs whose results are the arguments of a call.
+SWAPS_ITS_SOURCE = """
+import sys, remuda
+from remuda._sending import _stages
+client = remuda.Client()
+print(*sorted(name for name, _ in client._connection().files.names()))
+own = client.map(str, ["own"])
+list(own)
+_stages.pieces_of = lambda parts: [(0, 1, sys.argv[1], 0)]
+print(*client.map(str, own))
+"""
+
+
+def test_a_call_gets_no_result_of_another_person_from_its_worker(shell, tmp_path):
+    (tmp_path / "anna.py").write_text(OF_ANNA)
+    (tmp_path / "swap.py").write_text(SWAPS_ITS_SOURCE)
+    for name in ("anna", "bob"):
+        shell(f"remuda invite {name} | XDG_CONFIG_HOME=$PWD/{name} remuda join")
+    job = shell(f"XDG_CONFIG_HOME=$PWD/anna {sys.executable} anna.py").stdout.strip()
+    swap = f"{sys.executable} swap.py {job}"
+    assert shell(f"XDG_CONFIG_HOME=$PWD/anna {swap}").stdout == "kept open\nMARK\n"
+    refused = shell(f"XDG_CONFIG_HOME=$PWD/bob {swap}", check=False)
+    assert (refused.returncode, refused.stdout) == (1, "open\n")
+    assert "private" in refused.stderr
+
+
+def test_the_dashboard_shows_the_job_of_another_person_as_counts(shell, tmp_path):
+    for name in ("anna", "bob"):
+        shell(f"remuda invite {name} | XDG_CONFIG_HOME=$PWD/{name} remuda join")
+    submit = "remuda submit --wait --name MARK --array 1-3 -- sh -c 'echo MARK; exit $REMUDA_TASK'"
+    job = shell(f"XDG_CONFIG_HOME=$PWD/anna {submit}", check=False).stdout.strip()
+    for name, words in [("anna", "echo MARK"), ("bob", "private to anna")]:
+        env = os.environ | {"XDG_CONFIG_HOME": str(tmp_path / name), "REMUDA_CLUSTER": "default"}
+        command = [
+            shutil.which("remuda", path=os.path.dirname(sys.executable)),
+            "dashboard",
+            "--port",
+            "0",
+        ]
+        with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, text=True) as server:
+            try:
+                with browser_page() as page:
+                    page.goto(server.stdout.readline().strip())
+                    page.locator(f'a[href="#/jobs/{job}"]').first.click()
+                    expect(page.get_by_text(words).first).to_be_visible()
+                    expect(page.get_by_text("2 of 3 tasks failed.")).to_be_visible()
+                    expect(page.locator(".squares a.failed")).to_have_count(2)
+                    expect(page.get_by_role("alert")).to_have_count(0)
+                    assert ("MARK" in page.content()) == (name == "anna")
+            finally:
+                server.terminate()
 
 
 RESUMED = """

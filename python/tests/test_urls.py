@@ -149,7 +149,7 @@ def test_bad_servers_give_clear_errors(site):
         (site.serve(lambda it: it.send_file(b"1"), "other.pem"), "TLS failed"),
         (f"{good}/#sha256={'0' * 64}", "wrong digest"),
         (f"{good}/#md5=0", "only sha256="),
-        (good.replace("//", "//ada:planted@"), "could read the password"),
+        (good.replace("//", "//ada:planted@"), "would keep the password"),
     ]:
         site.refuses(url, words)
 

@@ -1,5 +1,6 @@
 //! The checks of `remuda doctor` for a worker: FUSE, cgroups, and a trial task.
 
+use proto::access::OwnerId;
 use std::fs::OpenOptions;
 use std::path::Path;
 
@@ -92,6 +93,8 @@ fn try_task(context: &RuntimeContext, file: FileId, length: u64) -> Finding {
         options: Options::default(),
         may_hand_back: false,
         may_overlap: false,
+        separates_people: false,
+        owner: OwnerId::NONE,
     };
     let started = context.clock.now();
     let task = Task {

@@ -42,9 +42,9 @@ pub struct WorkerConfig {
     pub memory_bytes: u64,
     /// The limit on the processes and threads of one task; 0 means [`TASK_PROCESSES`].
     pub task_processes: u32,
-    /// The name or ID of the user that runs tasks if the worker is root; empty means `nobody`. A
-    /// worker that is not root runs tasks as its own user. In a closed cluster, `owner` means the
-    /// system user of each job's owner, or `nobody` if an admin has set none.
+    /// The name or ID of the user that runs tasks if the worker is root; empty means `nobody`. With
+    /// members who are no admins, each person has a user ID instead. A worker that is not root runs tasks
+    /// as its own user. `owner` prefers the system user that an admin has set for the job's owner.
     pub user: String,
     /// True if tasks get all environment variables of the worker, except Remuda's own.
     pub inherit_env: bool,

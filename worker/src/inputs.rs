@@ -23,6 +23,7 @@ pub(crate) mod locality;
 mod memory_files;
 mod mounted;
 mod omissions;
+pub(crate) mod other_jobs;
 mod own_copies;
 pub(crate) mod placeholders;
 mod prepared;
@@ -37,6 +38,7 @@ mod tests;
 mod trees;
 mod view;
 
+use proto::access::OwnerId;
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::io;
@@ -46,17 +48,19 @@ use std::sync::Arc;
 use std::time::Duration as StdDuration;
 
 use client::{Client, ResultTree};
-use mount::CacheAccess;
+use mount::{CacheAccess, FileOwner};
 use node::clock::Clock;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use proto::description::{Input, InputSource, JobDescription, Program, Runtime};
+use proto::digest::Digest;
 use proto::ids::{Incarnation, JobId};
 use proto::name::Pointer;
+use proto::status::BlockKind;
 use proto::time::{Duration, Instant};
 
 use self::change_watch::SharedUse;
 pub(crate) use self::error::{InputError, is_link, is_outage, missing, unreadable};
-use self::fetch::{Fetch, PASSABLE};
+use self::fetch::Fetch;
 use self::file_events::FileEvents;
 pub(crate) use self::lines::LineReader;
 use self::lines::POLL_INTERVAL;
@@ -73,6 +77,9 @@ use crate::runtime::{Cancel, remove_folder};
 use crate::spawn::{OWNER, TaskUser};
 
 pub(crate) use self::mounted::FOLDER;
+
+/// The mode of folders that tasks of any user must be able to traverse.
+const PASSABLE: u32 = 0o711;
 
 /// How long a job's inputs stay after its last task here (estimated: longer than the gap between
 /// two dispatches of a job, shorter than an acceptable wait for disk space).
@@ -116,6 +123,8 @@ pub(crate) struct InputsStatus {
 #[derive(Clone, Debug)]
 pub struct Inputs {
     owner: Arc<Owner>,
+    /// The only user who can read what this handle provides; `None` for the worker's own.
+    user: Option<TaskUser>,
 }
 
 #[derive(Debug)]
@@ -144,13 +153,15 @@ struct Shared {
     changed: Condvar,
     can_bind: bool,
     slot_count: u32,
+    /// The user of the worker's settings.
+    common_user: Option<TaskUser>,
     /// `None` if tasks run as a user who cannot change fetched inputs.
     file_events: Option<FileEvents>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The key is the job's ID, or a random one for a copy that tasks do not share.
+    /// The key is [`Shared::key_of`] the job, or a random one for a copy that tasks do not share.
     jobs: BTreeMap<JobId, Job>,
     /// Jobs whose inputs broke or changed while in use, by `Job::number`. They are moved out of `jobs` so that
     /// the same job can be prepared again.
@@ -166,7 +177,7 @@ struct State {
 
 #[derive(Debug)]
 struct Job {
-    /// The job whose inputs these are.
+    /// The key of the copy that the job's tasks share.
     owner: JobId,
     /// A unique part of the folder name, so that a job that returns during its removal gets a new
     /// folder.
@@ -230,9 +241,7 @@ impl Inputs {
             limit => limit,
         };
         let user = TaskUser::of_setting(&settings.user)?;
-        let owner = user.map_or(mount::Readers::default().owner, |user| (user.uid, user.gid));
-        let readers = mount::Readers { owner, is_everybody: settings.user == OWNER };
-        let mount = || Mounted::start(data, limit, client.clone(), settings.mount_way, readers);
+        let mount = || Mounted::start(data, limit, client.clone(), settings.mount_way);
         let mounted = match settings.inputs {
             InputsWay::Materialise if settings.mount_way == MountWay::Erofs => {
                 return Err(io::Error::other(
@@ -258,6 +267,7 @@ impl Inputs {
             mounted,
             can_bind: read_only::can_bind(&folder),
             slot_count: settings.slots,
+            common_user: user,
             folder,
             limit,
             state,
@@ -268,7 +278,12 @@ impl Inputs {
         let sweeper = std::thread::Builder::new().name("inputs".to_owned());
         let swept = shared.clone();
         sweeper.spawn(move || swept.sweep(&all))?;
-        Ok(Inputs { owner: Arc::new(Owner(shared)) })
+        Ok(Inputs { owner: Arc::new(Owner(shared)), user })
+    }
+
+    /// Returns the handle for the tasks of another user. Users share only the cache of blocks.
+    pub(crate) fn for_user(&self, user: Option<TaskUser>) -> Inputs {
+        Inputs { owner: self.owner.clone(), user }
     }
 
     /// Blocks until the data that the job's tasks need is available.
@@ -276,7 +291,7 @@ impl Inputs {
         if !needs_anything(spec) {
             return Ok(Prepared::default());
         }
-        self.owner.0.prepare_unchanged(spec, &|| true, cancel)
+        self.owner.0.prepare_unchanged(spec, self.user, &|| true, cancel)
     }
 
     /// Returns true if this worker may show a file or folder at a second path.
@@ -284,15 +299,18 @@ impl Inputs {
         self.owner.0.can_bind
     }
 
-    /// Makes one stored file or tree available as data, and returns its path. All jobs that request it
-    /// share one copy.
+    /// Makes one stored file or tree available as data, and returns its path. All jobs of a user that
+    /// request it share one copy.
     pub(crate) fn show(
         &self,
         pointer: Pointer,
         may_wait: MayWait<'_>,
         cancel: &Cancel,
     ) -> Result<(Prepared, PathBuf), InputError> {
-        self.owner.0.prepare_unchanged(&job_with(pointer), may_wait, cancel).map(with_shown_path)
+        self.owner
+            .0
+            .prepare_unchanged(&job_with(pointer), self.user, may_wait, cancel)
+            .map(with_shown_path)
     }
 
     /// Works like [`Inputs::show`], but does not watch for changes.
@@ -301,7 +319,7 @@ impl Inputs {
         pointer: Pointer,
         cancel: &Cancel,
     ) -> Result<(Prepared, PathBuf), InputError> {
-        self.owner.0.prepare(&job_with(pointer), &|| false, cancel).map(with_shown_path)
+        self.owner.0.prepare(&job_with(pointer), self.user, &|| false, cancel).map(with_shown_path)
     }
 
     /// Remounts a broken mount. The breakage counts as a failure for every job.
@@ -332,7 +350,8 @@ impl Inputs {
 }
 
 /// Returns a made-up job with one input, under which that is tracked.
-fn job_with(Pointer { is_tree, file, length }: Pointer) -> JobSpec {
+fn job_with(pointer: Pointer) -> JobSpec {
+    let Pointer { is_tree, file, length } = pointer;
     let source = match is_tree {
         true => InputSource::Tree { tree: file, length },
         false => InputSource::File { file, length, is_executable: false },
@@ -343,13 +362,24 @@ fn job_with(Pointer { is_tree, file, length }: Pointer) -> JobSpec {
     JobSpec {
         may_hand_back: false,
         may_overlap: false,
-        job: JobId(file.0 ^ u128::from(length) << 1 ^ u128::from(is_tree)),
+        separates_people: false,
+        owner: OwnerId::NONE,
+        job: made_up_job(&pointer.encode()),
         task_count: 1,
         program: Vec::new(),
         input_files: Vec::new(),
         description,
         options: Default::default(),
     }
+}
+
+/// Returns an ID for a folder's name. Any account sees that in the table of mounts, so it must be no address.
+fn made_up_job(content: &[u8]) -> JobId {
+    JobId(Digest::of(BlockKind::Content, content).file_id().0)
+}
+
+fn file_owner(user: Option<TaskUser>) -> FileOwner {
+    user.map_or_else(FileOwner::of_process, |TaskUser { uid, gid }| FileOwner { uid, gid })
 }
 
 fn with_shown_path(prepared: Prepared) -> (Prepared, PathBuf) {
@@ -374,6 +404,8 @@ struct Use {
     shared: Arc<Shared>,
     key: JobId,
     number: u64,
+    /// True for a copy that the job's tasks do not share.
+    is_own_copy: bool,
 }
 
 impl Drop for Use {
@@ -406,12 +438,25 @@ impl Shared {
         self.state.lock()
     }
 
+    /// Returns the key of a job's inputs. Its tasks change their user when a cluster gets its first member
+    /// who is no admin, and those that run must keep their inputs.
+    fn key_of(&self, job: JobId, user: Option<TaskUser>) -> JobId {
+        match user {
+            Some(user) if Some(user) != self.common_user => {
+                made_up_job(&[&job.0.to_le_bytes()[..], &user.uid.to_le_bytes()].concat())
+            }
+            _ => job,
+        }
+    }
+
     fn prepare(
         self: &Arc<Shared>,
         spec: &JobSpec,
+        user: Option<TaskUser>,
         may_wait: MayWait<'_>,
         cancel: &Cancel,
     ) -> Result<Prepared, InputError> {
+        let shared_key = self.key_of(spec.job, user);
         let mut used: Option<Use> = None;
         // The rest is left to other jobs, and to outputs.
         let mut room_for_copies = self.limit / 2;
@@ -425,8 +470,8 @@ impl Shared {
             let is_full = state.fetch_count >= FETCHES;
             // A slot stays with a copy of its own while that is being fetched.
             let own = used.as_ref().map(|used| used.key);
-            let own = own.filter(|key| *key != spec.job && state.jobs.contains_key(key));
-            let Some(key) = own.or_else(|| state.key_for(spec.job, room_for_copies)) else {
+            let own = own.filter(|key| *key != shared_key && state.jobs.contains_key(key));
+            let Some(key) = own.or_else(|| state.key_for(shared_key, room_for_copies)) else {
                 drop(state);
                 // The changed copy may be what takes the room, also through this slot.
                 used = None;
@@ -451,7 +496,7 @@ impl Shared {
                     let number = job.number;
                     // Dropping the previous guard, if any, locks the state.
                     drop(state);
-                    used = Some(Use { shared, key, number });
+                    used = Some(Use { shared, key, number, is_own_copy: key != shared_key });
                     state = self.state();
                     continue;
                 }
@@ -473,13 +518,13 @@ impl Shared {
                     return Err(why);
                 }
                 None if !is_full => {
-                    let ended = self.begin(&mut state, key, spec.job);
+                    let ended = self.begin(&mut state, key, shared_key);
                     drop(state);
                     used = Some(ended.used());
                     let thread = std::thread::Builder::new().name("inputs fetch".to_owned());
                     let spec = spec.clone();
                     // If the spawn fails, dropping `ended` reports the failure.
-                    let _ = thread.spawn(move || ended.fetch(&spec));
+                    let _ = thread.spawn(move || ended.fetch(&spec, user));
                     state = self.state();
                     continue;
                 }
@@ -499,7 +544,7 @@ impl Shared {
         state.jobs.insert(job, Job { owner, number, bytes: 0, user_count: 1, idle_since, phase });
         let trouble = "this machine gave no thread to fetch the inputs, or the thread died";
         let result = Err(InputError::Trouble(trouble.to_owned()));
-        FetchGuard { shared: self.clone(), job, number, result }
+        FetchGuard { shared: self.clone(), job, number, is_own_copy: job != owner, result }
     }
 
     fn folder_of(&self, job: JobId, number: u64) -> PathBuf {
@@ -643,15 +688,17 @@ struct FetchGuard {
     shared: Arc<Shared>,
     job: JobId,
     number: u64,
+    is_own_copy: bool,
     result: Result<JobInputs, InputError>,
 }
 
 impl FetchGuard {
     fn used(&self) -> Use {
-        Use { shared: self.shared.clone(), key: self.job, number: self.number }
+        let FetchGuard { job: key, number, is_own_copy, .. } = *self;
+        Use { shared: self.shared.clone(), key, number, is_own_copy }
     }
 
-    fn fetch(mut self, spec: &JobSpec) {
+    fn fetch(mut self, spec: &JobSpec, user: Option<TaskUser>) {
         let shared = &*self.shared;
         let job = self.job;
         let number = self.number;
@@ -664,7 +711,7 @@ impl FetchGuard {
         let show = show.map(|mounted| {
             |inputs, trees: &[Arc<ResultTree>]| {
                 trees.iter().for_each(|it| mounted.results.add(it));
-                mounted.show(job, number, inputs, &make_space)
+                mounted.show(job, number, inputs, file_owner(user), &make_space)
             }
         });
         let fetch = Fetch {
@@ -676,13 +723,12 @@ impl FetchGuard {
         };
         let tree_count = if shared.mounted.is_some() || shared.can_bind {
             0
-        } else if job == spec.job {
-            shared.slot_count.into()
-        } else {
-            // Tasks do not share this copy.
+        } else if self.is_own_copy {
             1
+        } else {
+            shared.slot_count.into()
         };
-        self.result = fetch.whole(spec, tree_count);
+        self.result = fetch.whole(spec, user, tree_count);
     }
 }
 

@@ -13,6 +13,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use node::logic::refusal::Refusal;
+use proto::access::Reader;
 use proto::gap::END_BYTES;
 use proto::limits::OUTPUT_CHUNK_BYTES;
 use proto::messages::task::{ActivityList, ActivityQuery, OutputChunk, OutputPull, TaskActivity};
@@ -29,10 +30,10 @@ use crate::secrets::Secrets;
 const NO_PROGRESS: u16 = u16::MAX;
 
 /// Returns the reply to a query about running tasks, or `None` if the record has another type.
-pub(crate) fn answer(record: &Record<'_>, running: &Running) -> Option<Vec<u8>> {
+pub(crate) fn answer(record: &Record<'_>, reader: Reader, running: &Running) -> Option<Vec<u8>> {
     let answer = match record.message_type() {
-        ActivityQuery::TYPE => activities(record, running),
-        OutputPull::TYPE => printed(record, running),
+        ActivityQuery::TYPE => activities(record, reader, running),
+        OutputPull::TYPE => printed(record, reader, running),
         _ => return None,
     };
     let refused = |refusal: Refusal| refusal.to_record(record.request_id());
@@ -48,7 +49,7 @@ fn envelope(record: &Record<'_>) -> Envelope {
     Envelope { request_id: record.request_id().0, ..Envelope::default() }
 }
 
-fn activities(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal> {
+fn activities(record: &Record<'_>, reader: Reader, running: &Running) -> Result<Vec<u8>, Refusal> {
     let query = record.read::<ActivityQuery>().map_err(malformed(record))?;
     let mut activities = Vec::new();
     let mut texts = String::new();
@@ -58,7 +59,10 @@ fn activities(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal
             continue;
         }
         let reported = reported(&task);
-        let text = reported.as_ref().map_or("", |reported| reported.text.as_str());
+        let text = match &reported {
+            Some(reported) if reader.may_read(task.owner) => reported.text.as_str(),
+            _ => "",
+        };
         activities.push(TaskActivity {
             job_uuid: task.job.to_wire(),
             task_index: task.task.0,
@@ -82,7 +86,7 @@ fn reported(task: &RunningTask) -> Option<Progress> {
     String::from_utf8_lossy(&bytes).parse().ok()
 }
 
-fn printed(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal> {
+fn printed(record: &Record<'_>, reader: Reader, running: &Running) -> Result<Vec<u8>, Refusal> {
     let pull = record.read::<OutputPull>().map_err(malformed(record))?;
     let refused = |code, text: String| Refusal::new(code, OutputPull::TYPE, text);
     let path: fn(&RunningTask) -> &Path = match OutputKind::from_wire(pull.kind) {
@@ -99,6 +103,9 @@ fn printed(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal> {
         let text = format!("this worker does not execute task {task} of job {job}");
         return Err(refused(ErrorCode::NotFound, text));
     };
+    if !reader.may_read(found.owner) {
+        return Err(refused(ErrorCode::Private, format!("job {job} is private to its owner")));
+    }
     let path = path(&found);
     let mut offset = pull.offset;
     // Earlier clients expect only bytes that the stored stream has at the same offsets.
@@ -215,6 +222,7 @@ mod tests {
             let task = RunningTask {
                 has_checkpoints: false,
                 job,
+                owner: proto::access::OwnerId::of("anna"),
                 task: TaskIndex(task),
                 attempt,
                 start_unix_us: 1_000 + task,
@@ -235,7 +243,7 @@ mod tests {
         fn ask<T>(&self, mut question: Vec<u8>, look: impl FnOnce(&Record<'_>) -> T) -> T {
             set_request_id(&mut question, RequestId(7));
             let question = Records::of(&question).next().unwrap().unwrap();
-            let answer = answer(&question, &self.running).unwrap();
+            let answer = answer(&question, Reader::All, &self.running).unwrap();
             let answer = Records::of(&answer).next().unwrap().unwrap();
             assert_eq!(answer.request_id(), RequestId(7));
             look(&answer)
@@ -376,6 +384,6 @@ mod tests {
         let running = Running::default();
         let record = encode(&ActivityList::default(), &[b"", b""]);
         let record = Records::of(&record).next().unwrap().unwrap();
-        assert_eq!(answer(&record, &running), None);
+        assert_eq!(answer(&record, Reader::All, &running), None);
     }
 }

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
+use proto::access::OwnerId;
 use proto::ids::{JobId, TaskIndex};
 
 use crate::logic::RunningStage;
@@ -16,6 +17,7 @@ use crate::secrets::Secrets;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunningTask {
     pub job: JobId,
+    pub owner: OwnerId,
     pub task: TaskIndex,
     pub attempt: u64,
     /// True if its job has `--checkpoint`.
@@ -126,6 +128,7 @@ mod tests {
         RunningTask {
             has_checkpoints: false,
             job: JobId(7),
+            owner: OwnerId::NONE,
             task: TaskIndex(task),
             attempt,
             start_unix_us: 0,

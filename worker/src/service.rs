@@ -12,12 +12,13 @@ use client::{Client, ClientError};
 use node::clock::Clock;
 use node::config::NodeConfig;
 use node::daemon::{self, Daemon, DaemonError, system};
-use node::logic::explanations::explain_reply;
+use node::logic::explanations::{TaskReason, explain_reply};
 use node::logic::network::{Dismissal, NetworkEffect, NetworkEvent, Peer};
 use node::logic::refusal::Refusal;
 use node::logic::updates::AlertLevel;
 use node::status::WorkerStatus;
 use node::stop::Stop;
+use proto::access::Reader;
 use proto::ids::{Incarnation, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::ExplainQuery;
 use proto::messages::node::DrainNotice;
@@ -45,6 +46,7 @@ use crate::running::Running;
 use crate::runtime::{Attachment, Cancel, CutOffWatch, RuntimeContext, Uploads, task_of};
 use crate::slots::Slots;
 use crate::spawn::disown_tasks_of_other_copy;
+use crate::spawn::people::{People, try_ids};
 use crate::spawn::{HelperProgram, OWNER, Spawner, TaskUser, left_running, program_copy};
 
 /// The interval between status publications.
@@ -110,7 +112,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     daemon.introduction.is_temporary = stay == FolderLifetime::Once;
     daemon.network.introduce(daemon.introduction.clone());
     let folder = &daemon.folder;
-    let setting = WorkerParams {
+    let mut setting = WorkerParams {
         node: folder.node(),
         incarnation: folder.incarnation(),
         cluster: folder.cluster().unwrap_or_default(),
@@ -137,6 +139,15 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let crash_reports = crash_reports.map_err(system("note what ran when the worker died"))?;
     let spawner = Spawner::open(folder.path(), HelperProgram::this_one(user));
     let spawner = spawner.map_err(system("clear what an earlier start left running"))?;
+    let ids = user.map(|_| try_ids(spawner.folder()));
+    let people =
+        People { uses_system_users: worker.user == OWNER, gives_ids: matches!(ids, Some(Ok(()))) };
+    if let Some(Err(error)) = ids {
+        tracing::info!(%error, "the tasks of each person cannot have a user of their own here");
+    }
+    // Only one user reaches the Unix sockets of a local cluster, whichever keys they have.
+    let is_local = masters.iter().all(|address| address.starts_with("ipc://"));
+    setting.can_separate_people = people.gives_ids || is_local;
     let limit = process_limit(&worker, setting.slot_count);
     // A worker clears the cgroups with its name, so a clone must have another.
     let owner = NodeId(folder.copy());
@@ -164,7 +175,8 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         client.share_blocks(setting.node, &setting.address);
     }
     let sharer = Sharer::new(inputs.clone(), waker.clone());
-    let prefetcher = Prefetcher::start(&inputs).map_err(system("start a thread for inputs"))?;
+    let prefetcher =
+        Prefetcher::start(&inputs, people).map_err(system("start a thread for inputs"))?;
     let mut context = RuntimeContext::new(clock, spawner, client, inputs, &masters)
         .of_worker(setting.node, setting.incarnation);
     context.uploads = Uploads::new(setting.slot_count, Arc::new(WakeLoop(waker.clone())).into());
@@ -174,7 +186,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         tracing::warn!(%error, "tasks cannot run `remuda`; install it where their user can reach it");
         None
     });
-    context.runs_as_owners = worker.user == OWNER;
+    context.people = people;
     context.allow_transfers(worker.machine_credentials, worker.transfer_timeout_s);
     if worker.inherit_env {
         let is_own = |name: &[u8]| name.starts_with(b"REMUDA_") || name.starts_with(b"_REMUDA_");
@@ -293,6 +305,7 @@ fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<WorkerPa
         offer: crate::resources::find(worker, tenure_of_gpus),
         tenure: allocation.tenure,
         is_for_upkeep: worker.upkeep_only,
+        can_separate_people: false,
         zone: worker.zone.clone(),
         machine: Default::default(),
         node: Default::default(),
@@ -581,9 +594,12 @@ impl Service {
 fn answer(event: &NetworkEvent<'_>, running: &Running, logic: &Worker) -> Option<NetworkEffect> {
     let NetworkEvent::Record { sender, record } = event else { return None };
     let Peer::Inbound(_) = sender.peer else { return None };
-    let record = match live::answer(record, running) {
+    let reader = Reader::of(sender.permit);
+    let record = match live::answer(record, reader, running) {
         Some(answer) => answer,
-        None if record.message_type() == ExplainQuery::TYPE => explain(record, running, logic),
+        None if record.message_type() == ExplainQuery::TYPE => {
+            explain(record, reader, running, logic)
+        }
         None if is_notice(record) => {
             let mut pong = encode(&Pong::default(), &[]);
             set_request_id(&mut pong, record.request_id());
@@ -601,7 +617,7 @@ fn is_notice(record: &Record<'_>) -> bool {
 }
 
 /// Answers an `ExplainQuery`.
-fn explain(record: &Record<'_>, running: &Running, logic: &Worker) -> Vec<u8> {
+fn explain(record: &Record<'_>, reader: Reader, running: &Running, logic: &Worker) -> Vec<u8> {
     let query = match record.read::<ExplainQuery>() {
         Ok(query) => query,
         Err(error) => {
@@ -615,7 +631,11 @@ fn explain(record: &Record<'_>, running: &Running, logic: &Worker) -> Vec<u8> {
         Some(RunningStage::Executed) if mount::is_any_stalled() => Some(RunningStage::Stalled),
         stage => stage,
     };
-    let reasons = logic.explain_tasks(query.job_uuid.into(), task, &stage);
+    let job = query.job_uuid.into();
+    let mut reasons = logic.explain_tasks(job, task, &stage);
+    if !reader.may_read(logic.owner_of(job).unwrap_or_default()) {
+        reasons.iter_mut().for_each(TaskReason::hide_details);
+    }
     let mut reply = explain_reply(LogIndex(0), 0, &reasons);
     set_request_id(&mut reply, record.request_id());
     reply

@@ -437,6 +437,8 @@ mod tests {
         Arc::new(JobSpec {
             may_hand_back: false,
             may_overlap: false,
+            separates_people: false,
+            owner: Default::default(),
             options: Default::default(),
             job: JobId(1),
             task_count: 1_000_000,

@@ -15,6 +15,7 @@ mod home;
 pub(crate) mod host_files;
 mod launch;
 mod passage;
+pub(crate) mod people;
 mod pipes;
 pub(crate) mod processes;
 pub(crate) mod program_copy;
@@ -53,6 +54,7 @@ use crate::runtime::TemporaryFolders;
 pub use foreground::{FOREGROUND_ENTRY, foreground_main};
 pub(crate) use frozen::Frozen;
 use node::process::ProcessHandle;
+pub(crate) use passage::restrict_to;
 pub(crate) use pipes::{await_copying, named_pipe};
 use processes::PID_FILE;
 pub use processes::children;
@@ -63,6 +65,10 @@ pub(crate) use user::OWNER;
 pub use user::TaskUser;
 pub(crate) use wire::{Answer, Blame, Command};
 use wire::{Incoming, Request, encode, send_with};
+
+/// The most idle helpers of other people that stay. People take turns at a slot, and the start of a helper
+/// costs more than a short task.
+const SPARE_HELPERS: usize = 16;
 
 /// The first argument that makes the worker's program act as a helper. The program must then call
 /// only [`helper_main`].
@@ -439,8 +445,13 @@ impl Shared {
             let number = state.idle.remove(at);
             return (id, state.helpers.get(&number).map(|helper| (number, helper.clone())));
         }
-        // The new helper replaces one of another user, so that helpers never outnumber the slots.
-        let replaced = state.idle.pop().and_then(|number| state.helpers.remove(&number));
+        // The new helper replaces one of the same person, or else the oldest if enough are spare.
+        let is_own =
+            |it: &u64| state.helpers.get(it).is_some_and(|it| it.person.as_ref() == person);
+        let oldest = (state.idle.len() >= SPARE_HELPERS).then_some(0);
+        let replaced =
+            state.idle.iter().rposition(is_own).or(oldest).map(|at| state.idle.remove(at));
+        let replaced = replaced.and_then(|number| state.helpers.remove(&number));
         drop(state);
         drop(replaced);
         (id, None)

@@ -117,6 +117,8 @@ impl StandIns {
             offer: Default::default(),
             tenure: Default::default(),
             is_for_upkeep: false,
+            // It starts no process.
+            can_separate_people: true,
         };
         let mut publisher = Publisher::without_socket(Publications::new(node, role, incarnation));
         // The filler gives it the length of a real worker's.

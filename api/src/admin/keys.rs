@@ -26,6 +26,9 @@ pub fn invite(
     use_count: u64,
     lifetime: Duration,
 ) -> Result<KeyPair> {
+    if role == KeyRole::Person {
+        super::privacy::refuse_idling_by_newcomer(client, name)?;
+    }
     let key = KeyPair::generate().map_err(|error| Error::cannot("draw a key", &error))?;
     let invite = AccessInvite {
         public_key: key.public().0,

@@ -10,5 +10,6 @@ pub mod keys;
 pub mod masters;
 pub mod nodes;
 mod pause;
+pub mod privacy;
 pub mod ring;
 pub mod secure;

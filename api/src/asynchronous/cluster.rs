@@ -285,6 +285,12 @@ impl Cluster {
         self.call(move |it| it.names_after(&prefix, &after, limit)).await
     }
 
+    /// Lets all members of a closed cluster read a name, whatever it points to, until it is removed.
+    pub async fn share(&self, name: &str) -> Result<()> {
+        let name = name.to_owned();
+        self.call(move |it| it.share(&name)).await
+    }
+
     /// Removes a name. Its data is deleted later, unless something else uses it.
     pub async fn remove_name(&self, name: &str) -> Result<()> {
         let name = name.to_owned();

@@ -135,27 +135,23 @@ impl Job {
         self.name.as_deref().map_or(Ok(()), |name| self.refuse_if_shared(name))
     }
 
-    /// Fails if the job must not be destroyed by this name, because the caller and another owner
-    /// both have it.
+    /// Fails if the job must not be destroyed by this name, because it means another user's job in place
+    /// of the caller's.
     #[doc(hidden)]
     pub fn refuse_if_shared(&self, name: &str) -> Result<()> {
         let client = self.client();
-        let caller = client.caller(&client::owner::of_this_process())?;
-        let is_own = |owner: &str| client.user_of(owner) == client.user_of(&caller.name);
-        let found = self.summary()?;
-        let found_own = is_own(&found.owner);
-        // The masters of a closed cluster keep members from the jobs of others. An open one has no
-        // admins, and lets everybody destroy every job.
-        let is_at_risk = caller.is_admin || (client.credentials().is_none() && !found_own);
-        if !is_at_risk {
+        // In a closed cluster, a name means the caller's own job if they have one.
+        if client.credentials().is_some() {
+            return Ok(());
+        }
+        let caller = client::owner::of_this_process();
+        let is_own = |owner: &str| client.user_of(owner) == client.user_of(&caller);
+        let other = self.summary()?;
+        if is_own(&other.owner) {
             return Ok(());
         }
         let namesakes = client.jobs_named(name, "", u32::MAX)?;
-        let Some(namesake) = namesakes.iter().find(|job| is_own(&job.owner) != found_own) else {
-            return Ok(());
-        };
-        let own = if found_own { &found } else { namesake };
-        let other = if found_own { namesake } else { &found };
+        let Some(own) = namesakes.iter().find(|job| is_own(&job.owner)) else { return Ok(()) };
         let text = format!(
             "the name {name:?} is that of your job {} and of job {} of {}",
             own.job, other.job, other.owner

@@ -31,6 +31,7 @@ impl Job {
             return Err(client::ClientError::NoTask { job: self.id, task: TaskIndex(task) }.into());
         }
         let (part, position) = whole.locate(task);
+        client.refuse_private(part)?;
         if !is_trusted {
             // A retry has the code of the parts before it.
             let own = self.cluster.own_name()?;

@@ -207,6 +207,11 @@ impl Cluster {
         Ok(Entry::of_resolved(&source.file_name(), &self.resolve(source)?))
     }
 
+    /// Lets all members of a closed cluster read a name, whatever it points to, until it is removed.
+    pub fn share(&self, name: &str) -> Result<()> {
+        Ok(self.client().share_name(name)?)
+    }
+
     /// Removes a name. Its data is deleted later, unless something else uses it.
     pub fn remove_name(&self, name: &str) -> Result<()> {
         Ok(self.client().remove_name(name)?)

@@ -147,7 +147,8 @@ impl Job {
     fn checkpoint_notes(&self, draft: &RetryDraft) -> Result<Vec<Sentence>> {
         let client = self.client();
         let notes = client.checkpoint_notes(self.id, draft)?;
-        if notes.is_empty() || client.credentials().is_none() {
+        // In a private cluster, a retry stays with the owner.
+        if notes.is_empty() || client.credentials().is_none() || client.is_private()? {
             return Ok(notes);
         }
         let owner = self.summary()?.owner;

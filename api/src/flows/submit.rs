@@ -133,6 +133,7 @@ impl CheckedFlow {
 
     /// See [`Cluster::plan_flow`].
     pub fn plan(&self, cluster: &Cluster, watcher: &mut dyn Watcher) -> Result<Vec<PlannedStep>> {
+        self.refuse_runs_of_another(cluster)?;
         let (planner, _) = self.store(cluster, &cluster.client().rehearsing(), watcher)?;
         let history = History::load(cluster.client(), &self.project.stored_name())?;
         Ok(summary(&planner, &planner.decide(read_earlier(cluster, &history, BTreeSet::new())?)?))
@@ -147,6 +148,7 @@ impl CheckedFlow {
         let client = &cluster.client().protecting();
         // Of two submissions, the one that has read the files later must be the last.
         let _lock = self.project.lock("submit")?;
+        self.refuse_runs_of_another(cluster)?;
         let round = client.sweep_round()?;
         let (planner, templates) = self.store(cluster, client, watcher)?;
         let mut lost = BTreeSet::new();
@@ -220,6 +222,25 @@ impl CheckedFlow {
             },
             templates,
         ))
+    }
+
+    /// A new run reuses and ends the earlier ones, so they must be the same person's.
+    fn refuse_runs_of_another(&self, cluster: &Cluster) -> Result<()> {
+        let client = cluster.client();
+        if !client.is_private()? {
+            return Ok(());
+        }
+        let is_foreign = match client.name(&self.project.stored_name()) {
+            Ok(named) => !named.owner.is_empty() && named.owner != cluster.own_name()?,
+            Err(error) => error.is_private(),
+        };
+        if is_foreign {
+            let text =
+                format!("another person runs the flow {} from this folder", self.project.flow);
+            return Err(Error::new(ErrorKind::NotAllowed, text)
+                .with_hint("run it from a copy of the folder"));
+        }
+        Ok(())
     }
 
     /// After each of these steps, a later run finds all that this one has done.

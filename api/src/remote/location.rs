@@ -46,7 +46,7 @@ impl Location {
             )));
         } else if !url.username().is_empty() || url.password().is_some() {
             return Err(Error::Invalid(format!(
-                "every member could read the password in this URL: leave it out, and give \
+                "the job would keep the password in this URL: leave it out, and give \
                  USER:PASSWORD to `remuda secret set {}`",
                 url.origin().ascii_serialization()
             )));

@@ -228,10 +228,7 @@ pub(crate) fn check_local(path: &Path, hint: &str) -> Result<()> {
         Error::invalid(format!("cannot find {}: {error}", shown())).with_hint(hint)
     })?;
     if node::keys::holds_keys(path) {
-        return Err(Error::invalid(format!(
-            "{} holds keys, which every member could read",
-            shown()
-        )));
+        return Err(Error::invalid(format!("{} holds keys, which must not be stored", shown())));
     } else if !metadata.is_file() && !metadata.is_dir() {
         return Err(Error::invalid(format!("{} is neither a file nor a folder", shown())));
     }

@@ -18,6 +18,7 @@ use super::feed;
 use super::feed::Feed;
 use super::group_role::{GroupRole, Renewed};
 use super::outcome_query::{OutcomeQuery, QueriedOutcome};
+use super::owners::Shares;
 use super::tasks::Tasks;
 use super::workers::WORKER_TIMEOUT;
 
@@ -151,7 +152,10 @@ impl Balancer {
                 }
                 Some(FeedKind::Shares) => {
                     let offset = usize::try_from(item.job_offset).unwrap_or(usize::MAX);
-                    self.tasks.set_shares(jobs.get(offset..).unwrap_or_default());
+                    let shares = Shares::read(jobs.get(offset..).unwrap_or_default());
+                    let separates_people = shares.as_ref().is_some_and(|it| it.separates_people);
+                    self.tasks.index.changed.extend(self.workers.separate_people(separates_people));
+                    self.tasks.set_shares(shares);
                 }
                 None => {}
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use node::logic::masters::Masters;
 use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};
+use proto::access::Reader;
 use proto::ids::{Epoch, Incarnation, NodeId, RequestId};
 use proto::messages::job::ExplainQuery;
 use proto::messages::node::{HeardList, HeardQuery, LeaseRenew, NodeRegister, WorkersSilent};
@@ -369,7 +370,7 @@ impl Balancer {
                 self.on_worker_record(now, sender, peer, record, effects)
             }
             Peer::Inbound(_) if record.message_type() == ExplainQuery::TYPE => {
-                let reply = self.explain_reply(now, record)?;
+                let reply = self.explain_reply(now, Reader::of(sender.permit), record)?;
                 effects.push(NetworkEffect::Send { to: sender.peer, record: reply });
                 Ok(())
             }
@@ -381,7 +382,12 @@ impl Balancer {
                 let workers =
                     heard.iter().take(wanted).filter_map(|it| self.workers.get((*it).into()));
                 let statuses = workers.map(|it| &it.status[..]).collect::<Vec<_>>().join(&b'\n');
-                let mut reply = encode(&HeardList::default(), &[bytes_of(&heard), &statuses]);
+                let mut mixing = heard.clone();
+                mixing
+                    .retain(|it| self.workers.get((*it).into()).is_some_and(|it| it.mixes_people));
+                let separates_people = self.workers.separates_people.into();
+                let list = HeardList { separates_people, ..HeardList::default() };
+                let mut reply = encode(&list, &[bytes_of(&heard), &statuses, bytes_of(&mixing)]);
                 set_request_id(&mut reply, record.request_id());
                 effects.push(NetworkEffect::Send { to: sender.peer, record: reply });
                 Ok(())

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use node::logic::network::{NetworkEffect, Peer};
+use proto::access::OwnerId;
 use proto::description::MemorySize;
 use proto::ids::{Epoch, NodeId};
 use proto::messages::job::JobSubmit;
@@ -275,6 +276,10 @@ impl Balancer {
         let batch_size = job.batch_size;
         let sequence = if job.second_memory_bytes > 0 { size.mark(sequence) } else { sequence };
         let may_hand_back = self.may_hand_back(now, job, size, dispatch.worker);
+        // A personal worker runs only its person's tasks, and reads only with their rights.
+        let is_shared =
+            self.workers.get(dispatch.worker).is_some_and(|it| it.owner == OwnerId::NONE);
+        let separates_people = self.workers.separates_people && is_shared;
         // The mark of a possible overlap holds for a whole range.
         let has_marked = job.may_overlap.iter().any(|tasks| !job.waiting.within(&tasks).is_empty());
         let longest_run = if has_marked { 1 } else { u64::MAX };
@@ -328,6 +333,7 @@ impl Balancer {
                 assignment: worker.assignment,
                 group: role.group,
                 may_hand_back: may_hand_back.into(),
+                separates_people: separates_people.into(),
                 may_overlap: job.may_overlap.first_within(&tasks).is_some().into(),
                 ..WorkerRequest::default()
             };

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use node::display::format_bytes;
 use node::logic::explanations::{Capacity, TaskReason, explain_reply};
+use proto::access::{MIXING_REMEDIES, Reader};
 use proto::description::{JobDescription, MemorySize};
 use proto::ids::{JobId, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::{ExplainQuery, JobSubmit};
@@ -60,11 +61,16 @@ impl Balancer {
     pub(super) fn explain_reply(
         &self,
         now: Instant,
+        reader: Reader,
         record: &Record<'_>,
     ) -> Result<Vec<u8>, RecordError> {
         let query = record.read::<ExplainQuery>()?;
         let task = Some(TaskIndex(query.task_index)).filter(|task| task.0 != u64::MAX);
-        let reasons = self.explain_tasks(now, query.job_uuid.into(), task);
+        let id = query.job_uuid.into();
+        let mut reasons = self.explain_tasks(now, id, task);
+        if self.tasks.job(id).is_some_and(|job| !reader.may_read(job.owner)) {
+            reasons.iter_mut().for_each(TaskReason::hide_details);
+        }
         let group = self.role.as_ref().map_or(0, |role| role.group);
         let mut reply = explain_reply(LogIndex(0), group, &reasons);
         set_request_id(&mut reply, record.request_id());
@@ -248,10 +254,15 @@ impl Balancer {
             return vec![TaskReason { subject: largest, number: cpu_milli, text, ..too_large }];
         }
         let owner_of = |node| self.workers.get(node).map(|it| it.owner).unwrap_or_default();
+        let mixes_people = |node| self.workers.get(node).is_some_and(|it| it.mixes_people);
+        let has_mixing = large.iter().any(|(node, _)| mixes_people(*node));
         large.retain(|(node, _)| owner_of(*node).serves(job.owner));
         if large.is_empty() {
-            let text =
-                "those that are large enough are personal workers of other people, or only for upkeep".to_owned();
+            let text = if has_mixing {
+                format!("those that are large enough cannot keep people apart: {MIXING_REMEDIES}")
+            } else {
+                "those that are large enough are personal workers of other people, or only for upkeep".to_owned()
+            };
             return vec![TaskReason { text, ..with(Reason::NoWorker) }];
         }
         let number = large.len() as u64;

@@ -48,17 +48,19 @@ impl Load {
 pub(super) struct Shares {
     weights: BTreeMap<u128, i32>,
     ranks: BTreeMap<u128, i32>,
+    /// True if shared workers must keep the tasks of different people apart.
+    pub(super) separates_people: bool,
 }
 
 impl Shares {
     /// Decodes the `owner_shares` record at the start of `bytes`.
     pub(super) fn read(bytes: &[u8]) -> Option<Shares> {
-        let (_, parts) = Record::first(bytes).ok()?.open::<OwnerShares, 2>().ok()?;
+        let (head, parts) = Record::first(bytes).ok()?.open::<OwnerShares, 2>().ok()?;
         let [weights, ranks] = parts.map(|part| {
             let items = items_of::<ShareItem>(part).unwrap_or_default();
             items.iter().map(|it| (it.subject_uuid.value(), it.value)).collect()
         });
-        Some(Shares { weights, ranks })
+        Some(Shares { weights, ranks, separates_people: head.separates_people == 1 })
     }
 }
 

@@ -621,8 +621,8 @@ impl Tasks {
     }
 
     /// Sets the weights and ranks from an `owner_shares` record.
-    pub(super) fn set_shares(&mut self, record: &[u8]) {
-        self.owners.shares = Shares::read(record);
+    pub(super) fn set_shares(&mut self, shares: Option<Shares>) {
+        self.owners.shares = shares;
         self.jobs
             .keys()
             .copied()

@@ -86,6 +86,8 @@ pub(super) struct Worker {
     pub(super) machine: MachineId,
     /// The only owner whose tasks a personal worker runs.
     pub(super) owner: OwnerId,
+    /// True for a shared worker that cannot keep the tasks of different people apart.
+    pub(super) mixes_people: bool,
     slot_count: u32,
     capacity: Resources,
     proves_live_sets: bool,
@@ -149,6 +151,8 @@ pub(super) enum HeartbeatOrigin {
 /// All recently seen workers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Workers {
+    /// True if the workers that mix people take only upkeep.
+    pub(super) separates_people: bool,
     timeout: Duration,
     /// The time of the last event.
     awake_at: Instant,
@@ -297,7 +301,11 @@ impl Workers {
             _ => HeartbeatOrigin::NewConnection,
         };
         let before = if heard == HeartbeatOrigin::Known { known } else { None };
+        let is_for_upkeep = heartbeat.is_for_upkeep == 1;
+        let mixes_people =
+            owner == OwnerId::NONE && !is_for_upkeep && heartbeat.can_separate_people == 0;
         let worker = Worker {
+            mixes_people,
             incarnation,
             group: heartbeat.group,
             assignment: heartbeat.assignment,
@@ -310,7 +318,9 @@ impl Workers {
             stretch: Stretch::from_wire(heartbeat.stretch_ms).max(self.stretch()),
             round_trip: Duration(heartbeat.round_trip_us).min(LONGEST_ROUND_TRIP),
             machine: heartbeat.machine_uuid.into(),
-            owner: if heartbeat.is_for_upkeep == 1 && owner == OwnerId::NONE {
+            owner: if is_for_upkeep && owner == OwnerId::NONE
+                || mixes_people && self.separates_people
+            {
                 OwnerId::UPKEEP
             } else {
                 owner
@@ -352,6 +362,19 @@ impl Workers {
         self.unasked.remove(&node);
         self.check_at = Some(self.check_at.map_or(unresponsive_at, |at| at.min(unresponsive_at)));
         heard
+    }
+
+    /// Takes the tasks of people from the workers that mix them, or gives them back. Returns these workers.
+    pub(super) fn separate_people(&mut self, separates_people: bool) -> Vec<NodeId> {
+        if std::mem::replace(&mut self.separates_people, separates_people) == separates_people {
+            return Vec::new();
+        }
+        let mixing = self.workers.iter_mut().filter(|(_, worker)| worker.mixes_people);
+        let change = |(node, worker): (&NodeId, &mut Worker)| {
+            worker.owner = if separates_people { OwnerId::UPKEEP } else { OwnerId::NONE };
+            *node
+        };
+        mixing.map(change).collect()
     }
 
     /// Records the newest data format that a worker reads.

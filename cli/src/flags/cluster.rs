@@ -161,6 +161,8 @@ pub(crate) enum Setting {
     KeepRepeatedFiles,
     /// Periods of garbage collection for which `remuda undo` works
     UndoPeriods,
+    /// 1 to let all members and tokens read everybody's jobs and files, and share any worker
+    MembersReadAll,
 }
 
 /// `remuda check`.

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proto::access::MEMBERS_READ_ALL_KEY;
 use proto::access::PublicKey;
 use proto::ids::{ClusterId, Incarnation, LogIndex, NodeId};
 use proto::messages::access::{KeyOffer, KeyRequest};
@@ -112,6 +113,14 @@ fn survey_by(
     Ok((roster, states.collect()))
 }
 
+/// The shared workers that cannot keep the tasks of different people apart.
+#[derive(Clone, Debug, Default)]
+pub struct MixingWorkers {
+    pub workers: BTreeSet<NodeId>,
+    /// True if they take only upkeep, because the cluster has a person who is no admin.
+    pub are_idle: bool,
+}
+
 fn ask_statuses(direct: &mut DirectConnections, nodes: &[NodeSummary]) -> Vec<Option<String>> {
     ask_each(direct, nodes, &encode(&TelemetrySnapshotRequest::default(), &[]), read_status)
 }
@@ -143,7 +152,7 @@ fn ask_recent_statuses(
 
 /// Returns the workers of a `heard_list`, each with its status or an empty string.
 fn read_heard(record: &Record<'_>) -> Result<Vec<(NodeId, String)>, RecordError> {
-    let (_, [heard, statuses]) = record.open::<HeardList, 2>()?;
+    let (_, [heard, statuses, _]) = record.open::<HeardList, 3>()?;
     let statuses = String::from_utf8_lossy(statuses);
     let statuses = statuses.split('\n').chain(std::iter::repeat("")).map(str::to_owned);
     let heard = items_of::<WireUuid>(heard).unwrap_or_default().iter();
@@ -221,6 +230,50 @@ impl Client {
         let request = encode(&HeardQuery::default(), &[bytes_of(&asked)]);
         let heard = ask_each(&mut self.connect_directly()?, balancers, &request, read_heard);
         Ok(heard.into_iter().flatten().flatten().map(|(worker, _)| worker).collect())
+    }
+
+    /// Asks the balancers which workers cannot keep people apart.
+    pub fn mixing_workers(&self) -> Result<MixingWorkers, ClientError> {
+        self.mixing_workers_among(&self.roster()?.nodes)
+    }
+
+    /// Works like [`Client::mixing_workers`], with only these balancers and workers.
+    pub fn mixing_workers_among(
+        &self,
+        nodes: &[NodeSummary],
+    ) -> Result<MixingWorkers, ClientError> {
+        let of = |role| nodes.iter().filter(move |it| it.role == role);
+        let workers = Vec::from_iter(of(Role::Worker).map(|it| it.node.to_wire()));
+        let balancers = Vec::from_iter(of(Role::Balancer).cloned());
+        let request = encode(&HeardQuery::default(), &[bytes_of(&workers)]);
+        let read = |record: &Record<'_>| {
+            let (list, [_, _, mixing]) = record.open::<HeardList, 3>()?;
+            Ok((
+                list.separates_people == 1,
+                items_of::<WireUuid>(mixing).unwrap_or_default().to_vec(),
+            ))
+        };
+        let mut found = MixingWorkers::default();
+        let replies = ask_each(&mut self.connect_directly()?, &balancers, &request, read);
+        for (are_idle, workers) in replies.into_iter().flatten() {
+            found.are_idle |= are_idle;
+            found.workers.extend(workers.into_iter().map(NodeId::from));
+        }
+        Ok(found)
+    }
+
+    /// Returns false for an open cluster, and for one with `members_read_all`.
+    pub fn is_private(&self) -> Result<bool, ClientError> {
+        if self.credentials().is_none() {
+            return Ok(false);
+        }
+        Ok(self.setting(MEMBERS_READ_ALL_KEY)?.unwrap_or(0) == 0)
+    }
+
+    /// Returns the value of one of the masters' settings, if it has been set.
+    pub fn setting(&self, key: &[u8]) -> Result<Option<u64>, ClientError> {
+        let stored = self.keys(key, b"", 1)?.items.pop().filter(|it| it.key == key);
+        Ok(stored.and_then(|it| String::from_utf8_lossy(&it.value).trim().parse().ok()))
     }
 
     /// Returns the cluster of the nodes at these addresses, or `None` if none accepts a connection.

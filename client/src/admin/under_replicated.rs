@@ -11,7 +11,7 @@ use proto::record::{Message, Record, RecordError, encode};
 use proto::status::BlockKind;
 use proto::wire::items_of;
 
-use crate::admin::nodes::ask_each;
+use crate::admin::nodes::exchange;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::NodeSummary;
@@ -47,9 +47,15 @@ impl Client {
     pub fn lacking(&self, nodes: &[NodeSummary]) -> Result<UnderReplicated, ClientError> {
         let request = encode(&LackingQuery::default(), &[]);
         let mut all = UnderReplicated::default();
-        for lacking in
-            ask_each(&mut self.connect_directly()?, nodes, &request, read).into_iter().flatten()
+        let requests = nodes.iter().map(|node| (node, request.clone())).collect();
+        let read = |record: &Record<'_>| read(record).map_err(|error| error.to_string());
+        let replies = exchange(&mut self.connect_directly()?, requests, read);
+        if let Some(Err(why)) = replies.first()
+            && replies.iter().all(Result::is_err)
         {
+            return Err(ClientError::NoNodeAnswers { why: why.clone() });
+        }
+        for lacking in replies.into_iter().flatten() {
             all.total += lacking.total;
             all.blocks.extend(lacking.blocks);
         }

@@ -3,12 +3,15 @@
 //! See [`proto::name`] for the format of a name and its value.
 
 use proto::ids::LogIndex;
+use proto::messages::keyspace::KeyRange;
 use proto::name::{self, Pointer, mode_key};
+use proto::status::ErrorCode;
 
 use crate::connection::blocking::{Client, Page};
 use crate::error::ClientError;
 use crate::logic::answers::KeyValue;
 use crate::logic::jobs::{Compare, Write};
+use crate::logic::session::CallFailure;
 
 /// A name and its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +21,10 @@ pub struct Named {
     pub pointer: Pointer,
     /// Log index of its last change.
     pub version: LogIndex,
+    /// Empty in an open cluster.
+    pub owner: String,
+    /// True if all members may read it.
+    pub is_shared: bool,
 }
 
 impl Client {
@@ -79,8 +86,27 @@ impl Client {
         let first = self.keys(&key, &[], 1)?.items.into_iter().next();
         match first.filter(|it| it.key == key) {
             Some(found) => named(&found),
-            None => Err(ClientError::NoName { name: name.to_owned() }),
+            None => {
+                if self.credentials().is_some() {
+                    // The masters refuse this if the name is another person's.
+                    let lookup = KeyRange { limit: 1, is_lookup: 1, ..KeyRange::default() };
+                    self.ask(&lookup, &[&key, b""])?;
+                }
+                Err(ClientError::NoName { name: name.to_owned() })
+            }
         }
+    }
+
+    /// Lets all members read a name, whatever it points to, until it is removed.
+    pub fn share_name(&self, name: &str) -> Result<(), ClientError> {
+        let mark = Write { key: name::shared_key(name.as_bytes()), value: Some(Vec::new()) };
+        self.transact(Vec::new(), vec![mark])?;
+        // The masters drop the mark of a name that does not exist, and those of 0.5.0 take it for any key.
+        if !self.name(name)?.is_shared {
+            let text = "a shared name needs data format 6: upgrade the masters first".to_owned();
+            return Err(CallFailure::Refused { code: ErrorCode::Invalid, text }.into());
+        }
+        Ok(())
     }
 
     /// Returns the file permissions that are stored with a name, if any.
@@ -138,7 +164,8 @@ impl Client {
 fn named(found: &KeyValue) -> Result<Named, ClientError> {
     let name = name::of_key(&found.key).ok_or(ClientError::OtherAnswer)?.to_owned();
     let pointer = Pointer::decode(&found.value)?;
-    Ok(Named { name, pointer, version: found.version })
+    let KeyValue { version, is_shared, .. } = *found;
+    Ok(Named { name, pointer, version, owner: found.owner.clone(), is_shared })
 }
 
 #[cfg(test)]
@@ -151,8 +178,20 @@ mod tests {
     fn a_key_and_value_decode_to_a_name_or_an_error() {
         let pointer = Pointer { is_tree: false, file: FileId(3), length: 4 };
         let key = name::key("data").unwrap();
-        let good = KeyValue { key, value: pointer.encode(), version: LogIndex(9) };
-        let wanted = Named { name: "data".to_owned(), pointer, version: LogIndex(9) };
+        let good = KeyValue {
+            key,
+            value: pointer.encode(),
+            version: LogIndex(9),
+            owner: String::new(),
+            is_shared: false,
+        };
+        let wanted = Named {
+            name: "data".to_owned(),
+            pointer,
+            version: LogIndex(9),
+            owner: String::new(),
+            is_shared: false,
+        };
         assert_eq!(named(&good).unwrap(), wanted);
         let newer = KeyValue { value: b"\x02".to_vec(), ..good.clone() };
         assert!(matches!(named(&newer), Err(ClientError::Name(_))));

@@ -24,10 +24,13 @@ impl Client {
         self.list_checkpoints(&CheckpointQuery::of(job, origins))
     }
 
-    /// Returns true if any task of a job or its retries has a checkpoint.
+    /// Returns true if any task of a job or its retries has a checkpoint that the client may read.
     pub fn has_checkpoints(&self, job: JobId) -> Result<bool, ClientError> {
         let query = CheckpointQuery { limit: 1, ..CheckpointQuery::of(job, 0..u64::MAX) };
-        Ok(!self.list_checkpoints(&query)?.is_empty())
+        match self.list_checkpoints(&query) {
+            Err(error) if error.is_private() => Ok(false),
+            listed => Ok(!listed?.is_empty()),
+        }
     }
 
     fn list_checkpoints(

@@ -61,7 +61,7 @@ impl Client {
             Some(task) => self.outcomes(job, task.0, 1)?.items.into_iter().next(),
             None => None,
         };
-        let description = self.describe(JobSelector::Id(job))?.description;
+        let description = self.outline(job)?.full.description;
         let mut explained = TaskExplanation {
             job: summary,
             task: outcome,

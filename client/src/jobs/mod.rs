@@ -5,6 +5,7 @@ pub(crate) mod checkpoints;
 pub(crate) mod explain;
 pub(crate) mod line_index;
 pub(crate) mod live;
+pub(crate) mod outline;
 mod pairing;
 pub(crate) mod retry;
 pub(crate) mod secrets;

@@ -174,6 +174,8 @@ impl Watch<'_> {
         let (known, listed) = self.jobs.get_mut(&job).ok_or(ClientError::OtherAnswer)?;
         if status.is_empty() {
             return Ok(JobUpdate::gone(job));
+        } else if news.is_private == 1 {
+            return Err(ClientError::private(job));
         }
         let summary = Record::first(status).and_then(|it| read_job(&it)).map_err(unreadable)?;
         known.position = news.position;

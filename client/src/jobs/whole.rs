@@ -211,7 +211,7 @@ impl Client {
     }
 
     pub fn retried_tasks(&self, job: JobId) -> Result<Option<Retry>, ClientError> {
-        let description = self.describe(JobSelector::Id(job))?.description;
+        let description = self.outline(job)?.full.description;
         let Some(retry) = &description.retry else { return Ok(None) };
         if let Runtime::Stored { .. } = description.runtime {
             // So the status of a whole job needs no storage.

@@ -185,6 +185,10 @@ pub struct KeyValue {
     pub value: Vec<u8>,
     /// Log index of its last change.
     pub version: LogIndex,
+    /// The owner of a name in a closed cluster.
+    pub owner: String,
+    /// True for a name that all members may read.
+    pub is_shared: bool,
 }
 
 /// A reply of the masters.
@@ -601,7 +605,13 @@ pub(crate) fn read_node(record: &Record<'_>) -> Result<NodeSummary, RecordError>
 }
 
 fn read_key(record: &Record<'_>) -> Result<KeyValue, RecordError> {
-    let (entry, [key, value]) = record.open::<KeyEntry, 2>()?;
+    let (entry, [key, value, owner]) = record.open::<KeyEntry, 3>()?;
     let version = LogIndex(entry.version);
-    Ok(KeyValue { key: key.to_vec(), value: value.to_vec(), version })
+    Ok(KeyValue {
+        key: key.to_vec(),
+        value: value.to_vec(),
+        version,
+        owner: String::from_utf8_lossy(owner).into_owned(),
+        is_shared: entry.is_shared == 1,
+    })
 }

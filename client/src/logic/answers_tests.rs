@@ -226,7 +226,7 @@ fn examples() -> Vec<Vec<u8>> {
         encode(&segments, &[bytes_of(&[range])]),
         encode(&NodeEntry { role: 3, ..Default::default() }, &[b"tcp://a:1", b"", b"zone"]),
         encode(&KeyResult { is_applied: 1, ..Default::default() }, &[]),
-        encode(&KeyEntry::default(), &[b"key", b"value"]),
+        encode(&KeyEntry::default(), &[b"key", b"value", b""]),
         ring_record(),
         encode(&RingChanged { ring_version: 4, ..Default::default() }, &[]),
         status_record(),

@@ -207,6 +207,11 @@ impl WholeJob {
         &self.parts
     }
 
+    #[must_use]
+    pub fn owner(&self) -> &str {
+        &self.first().summary.owner
+    }
+
     pub(crate) fn first(&self) -> &Part {
         &self.parts[0]
     }

@@ -37,15 +37,17 @@ pub(super) struct Namesakes {
 }
 
 impl Client {
-    /// Returns the first job of a series from `number` on that the masters list, or else its end.
+    /// Returns the first job of a series from `number` on that the masters list, or else its end. It
+    /// passes over the jobs of other people, also for an admin: their workers could have invented results.
     pub fn next_in_series(
         &self,
         series: &Series,
         mut number: u64,
     ) -> Result<SeriesEntry, ClientError> {
         loop {
-            match self.whole(series.job(number)) {
-                Ok(job) => return Ok(SeriesEntry { number, job: Some(job) }),
+            match self.own_whole(series.job(number)) {
+                Ok(None) => number += 1,
+                Ok(job) => return Ok(SeriesEntry { number, job }),
                 Err(error) if error.code() == Some(ErrorCode::Forgotten) => number += 1,
                 // The masters remember a forgotten job only for a week, so this may be a gap.
                 Err(error) if error.code() == Some(ErrorCode::NotFound) => {
@@ -58,6 +60,14 @@ impl Client {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Returns `None` for the job of another person.
+    fn own_whole(&self, job: JobId) -> Result<Option<WholeJob>, ClientError> {
+        if self.credentials().is_some() && self.outline(job)?.is_foreign {
+            return Ok(None);
+        }
+        self.whole(job).map(Some)
     }
 
     /// Returns the jobs whose calls a new one with this name may reuse, the newest first.

@@ -91,15 +91,15 @@ async fn stream(call: Call, mut query: EventQuery, request: Request) -> Result<R
             id.ok_or_else(|| Code::Invalid.because("Last-Event-ID is not the ID of an event"))?,
         );
     }
-    let (Call { shared, holder, .. }, limit) = (call, page_size(query.limit)?);
+    let (Call { shared, holder, cluster, .. }, limit) = (call, page_size(query.limit)?);
     let permit = shared.stream_permit()?;
-    let cluster = shared.cluster.clone();
-    let begin = move || Ok((query.after.map_or_else(|| cluster.last_event_id(), Ok)?, query));
+    let own = cluster.clone();
+    let begin = move || Ok((query.after.map_or_else(|| own.last_event_id(), Ok)?, query));
     let (mut cursor, query) = shared.view_threads.run(begin).await?;
     let filter = EventQuery { after: Some(cursor), ..query }.filter()?;
     let reader = shared.clone();
     let read = move |cursor| {
-        let cluster = reader.cluster.clone();
+        let cluster = cluster.clone();
         let filter = filter.clone();
         let threads = reader.view_threads.clone();
         async move { threads.run(move || Ok(cluster.events_after(cursor, &filter, limit)?)).await }
@@ -124,7 +124,12 @@ async fn stream(call: Call, mut query: EventQuery, request: Request) -> Result<R
                 return None;
             }
             sleep(if found.has_more { Duration::ZERO } else { POLL_INTERVAL }).await;
-            found = match read(cursor).await {
+            let next = read(cursor).await;
+            if let (Err(_), Some(tokens)) = (&next, &shared.tokens) {
+                // The cluster refuses a revoked token before the gateway has heard of that.
+                tokens.refresh().await;
+            }
+            found = match next {
                 _ if !shared.is_valid(&holder) => {
                     break Code::NoLogin.because("the token has ended");
                 }

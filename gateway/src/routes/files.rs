@@ -35,6 +35,8 @@ pub(super) struct DownloadQuery {
 struct UploadQuery {
     /// Let tasks run the file.
     executable: Option<bool>,
+    /// Let all members read the name.
+    shared: Option<bool>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -49,6 +51,8 @@ struct EntryQuery {
 struct Kept {
     /// The name for the folder, which has one folder for each task that is done.
     name: String,
+    /// Let all members read the name.
+    shared: Option<bool>,
 }
 
 /// A file that is durable.
@@ -94,12 +98,16 @@ pub(super) fn routes() -> Vec<Route> {
             entries,
         )
         .paced(Pace::Scan),
-        Route::new(
-            "POST /api/v1/jobs/{job}/keep",
-            "Keep the outputs of a job under a name",
-            |call, Kept { name }| Ok(call.cluster().keep(&call.job()?.outputs(), &name, 0)?.notes),
-        ),
+        Route::new("POST /api/v1/jobs/{job}/keep", "Keep the outputs of a job under a name", keep),
     ]
+}
+
+fn keep(call: &Call, Kept { name, shared }: Kept) -> Result<Vec<String>> {
+    let notes = call.cluster().keep(&call.job()?.outputs(), &name, 0)?.notes;
+    if shared == Some(true) {
+        call.cluster().share(&name)?;
+    }
+    Ok(notes)
 }
 
 fn entries(call: &Call, EntryQuery { source }: EntryQuery) -> Result<Vec<Entry>> {
@@ -108,7 +116,7 @@ fn entries(call: &Call, EntryQuery { source }: EntryQuery) -> Result<Vec<Entry>>
         return Err(Code::Invalid.because("the source names no task").hint("write job:JOB/TASK"));
     }
     let source: Source = source.parse()?;
-    // All holders share this answer.
+    // This answer is cached.
     if source.is_of_running_task() {
         let hint = "use /api/v1/jobs/JOB/tasks/TASK/running";
         return Err(Code::Invalid.because("the source names a running task").hint(hint));
@@ -127,9 +135,14 @@ async fn upload(call: Call, query: UploadQuery, request: Request) -> Result<Resp
             call.cluster().put_from(&mut body, name.as_deref(), query.executable == Some(true));
         let source =
             stored.map_err(|error| body.problem.take().unwrap_or_else(|| error.into()))?.source();
+        if let Some(name) = &name
+            && query.shared == Some(true)
+        {
+            call.cluster().share(name)?;
+        }
         json(&Uploaded { source: source.to_string(), bytes: body.length })
     };
-    Ok(json_response((call.run_as_holder(threads, true, store).await?, None)))
+    Ok(json_response((call.change(threads, store).await?, None)))
 }
 
 /// Refuses a body that is probably not the file as it is. `curl -d` drops its line ends.

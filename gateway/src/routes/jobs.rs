@@ -152,7 +152,9 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(
             "GET /api/v1/jobs/{job}/report",
             "Report on it, and read more for the next report",
-            |call, ReportQuery { all }| call.shared.scans.report(&call.job()?, all == Some(true)),
+            |call, ReportQuery { all }| {
+                call.shared.scans.report(call.holder.person(), &call.job()?, all == Some(true))
+            },
         )
         .paced(Pace::Scan),
         Route::new(

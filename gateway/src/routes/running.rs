@@ -1,5 +1,4 @@
-//! The routes for the files of a running task. The worker checks the holder's own key, and no answer is
-//! shared between holders.
+//! The routes for the files of a running task. No answer is cached.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -36,14 +35,14 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(call: Call, Nothing {}: Nothing, _: Request) -> Result<Response> {
     let threads = call.shared.view_threads.clone();
-    let list = |call: &Call| json(&call.cluster().list(&source(call)?)?);
-    Ok(json_response((call.run_as_holder(threads, false, list).await?, None)))
+    let list = move || json(&call.cluster().list(&source(&call)?)?);
+    Ok(json_response((threads.run(list).await?, None)))
 }
 
 async fn download(call: Call, _: DownloadQuery, _: Request) -> Result<Response> {
     let shared = call.shared.clone();
-    let find = |call: &Call| Ok((call.cluster().clone(), source(call)?));
-    let (cluster, source) = call.run_as_holder(shared.view_threads.clone(), false, find).await?;
+    let cluster = call.cluster().clone();
+    let source = shared.view_threads.run(move || source(&call)).await?;
     let headers = attachment(&source.file_name());
     let write = move |to: &mut pipe::Writer| Ok(cluster.read_into(&source, to).map(drop)?);
     Ok((headers, pipe::written(&shared.download_threads, write).await?).into_response())

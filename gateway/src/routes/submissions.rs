@@ -303,10 +303,11 @@ async fn wait(call: Call, WaitQuery { timeout }: WaitQuery, _: Request) -> Resul
     let timeout = inputs::timeout(timeout.as_deref())?;
     let shared = call.shared.clone();
     let holder = call.holder.clone();
+    let cluster = call.cluster().clone();
     let _permit = shared.stream_permit()?;
     let mut status = shared.view_threads.run(move || Ok(call.job()?.status()?)).await?;
     if !status.state.is_final() {
-        let job = remuda::Cluster::from(shared.cluster.clone()).job_with_id(status.job);
+        let job = remuda::Cluster::from(cluster).job_with_id(status.job);
         let open = Code::NotEnded.because(format!("job {} has not ended yet", status.job));
         let note = status.note;
         status = tokio::time::timeout(timeout, job.wait())

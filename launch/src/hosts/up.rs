@@ -6,6 +6,7 @@
 use client::Code;
 use node::keys::{Credentials, KeyFile};
 use node::stop::Stop;
+use proto::access::MIXING_REMEDIES;
 use proto::access::with_key;
 use proto::status::Role;
 use proto::time::Duration;
@@ -499,6 +500,17 @@ impl Run {
                     node::text::first_few(fleeting)
                 ),
             );
+        }
+        let mixing =
+            self.record.hosts.iter().filter(|it| !it.is_root && it.tiers.contains(&Role::Worker));
+        let mixing = Vec::from_iter(mixing.map(|it| it.name.clone()));
+        if !mixing.is_empty() {
+            let text = format!(
+                "without root, {} cannot keep people apart; before you invite a person who is no \
+                 admin, {MIXING_REMEDIES}",
+                node::text::first_few(mixing)
+            );
+            output::note(Code::Security, &text);
         }
         let lacking: Vec<String> =
             self.hosts.iter().filter(|it| !it.has_python).map(|it| it.host.name.clone()).collect();

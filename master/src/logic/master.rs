@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use consensus::{LogTime, Member, MemberChange, MemberId, Ticket};
 use node::logic::network::{Greeting, Introduction, Link, NetworkEvent, Peer, Sender};
+use proto::access::Reader;
 use proto::ids::{ClusterId, JobId, LogIndex, MachineId, NodeId, RequestId, StoreId};
 use proto::limits;
 use proto::status::Role;
@@ -77,7 +78,7 @@ pub struct Master {
     pub(super) stopped_workers: StoppedWorkers,
     pub(super) room_claims: RoomClaims,
     /// The encoded lists of keepers that are being served, each with the time of its removal.
-    pub(super) keeper_lists: BTreeMap<LogIndex, (Vec<u8>, Instant)>,
+    pub(super) keeper_lists: BTreeMap<(LogIndex, Reader), (Vec<u8>, Instant)>,
     /// The number of running tasks per job, as each balancer group last reported it.
     pub(super) running: Running,
     /// The workers to notify when they are moved to another group.

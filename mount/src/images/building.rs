@@ -12,25 +12,8 @@ use proto::ids::FileId;
 use super::error::ImageMountError;
 use crate::files::Files;
 use crate::logic::image::{Image, NodeCollector, build};
-use crate::logic::tree::Tree;
+use crate::logic::tree::{FileOwner, PRIVATE_FOLDER_MODE, Tree};
 use crate::refusal::Refusal;
-
-/// The users who read the trees.
-#[derive(Clone, Copy, Debug)]
-pub struct Readers {
-    /// The user and group that own all files.
-    pub owner: (u32, u32),
-    /// True if every user may read every file, regardless of its stored mode.
-    pub is_everybody: bool,
-}
-
-impl Default for Readers {
-    /// Returns this process's user.
-    fn default() -> Readers {
-        let owner = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
-        Readers { owner, is_everybody: false }
-    }
-}
 
 /// The maximum number of tree files read at once.
 const TREES_AT_A_TIME: usize = 16;
@@ -65,7 +48,7 @@ impl Builder {
     pub(super) fn build(
         &self,
         mut gathering: NodeCollector,
-        readers: Readers,
+        owner: FileOwner,
         uuid: [u8; 16],
     ) -> Result<Image, ImageMountError> {
         let mut turn = None;
@@ -86,12 +69,13 @@ impl Builder {
             }
         }
         let mut nodes = gathering.finish().unwrap_or_default();
-        if readers.is_everybody {
-            for node in &mut nodes {
-                node.mode |= if node.mode & 0o100 == 0 { 0o444 } else { 0o555 };
-            }
+        // Any account can find the path in the table of mounts.
+        if let Some(root) = nodes.first_mut()
+            && owner != FileOwner::of_process()
+        {
+            root.mode = PRIVATE_FOLDER_MODE;
         }
-        Ok(build(&nodes, readers.owner, uuid)?)
+        Ok(build(&nodes, (owner.uid, owner.gid), uuid)?)
     }
 }
 

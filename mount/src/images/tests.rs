@@ -308,7 +308,7 @@ fn large_images_are_built_one_at_a_time() {
     let builder = Builder::new(shelf.files(place.path()));
     let build = |tree| {
         let gathering = NodeCollector::of_inputs(&[("a".to_owned(), tree)]).unwrap();
-        builder.build(gathering, crate::Readers::default(), [7; 16]).unwrap()
+        builder.build(gathering, crate::FileOwner::of_process(), [7; 16]).unwrap()
     };
     let turn = builder.turn();
     build(small);
@@ -344,8 +344,10 @@ fn an_unlisted_image_stays_until_it_is_closed() {
 #[test]
 fn only_equal_inputs_have_equal_digests() {
     let inputs = |name: &str, id, length| vec![(name.to_owned(), file(FileId(id), length))];
-    let one = digest(&inputs("a", 1, 5));
-    assert_eq!(one, digest(&inputs("a", 1, 5)));
+    let owner = FileOwner { uid: 1, gid: 1 };
+    let one = digest(&inputs("a", 1, 5), owner);
+    assert_eq!(one, digest(&inputs("a", 1, 5), owner));
+    assert_ne!(one, digest(&inputs("a", 1, 5), FileOwner { uid: 2, gid: 2 }));
     let program = ResolvedInput::File { file: FileId(1), length: 5, is_executable: true };
     let tree = ResolvedInput::Tree { tree: FileId(1), length: 5 };
     let others = [
@@ -357,6 +359,6 @@ fn only_equal_inputs_have_equal_digests() {
         Vec::new(),
     ];
     for other in others {
-        assert_ne!(one, digest(&other), "{other:?}");
+        assert_ne!(one, digest(&other, owner), "{other:?}");
     }
 }

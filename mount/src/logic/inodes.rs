@@ -14,7 +14,7 @@ use std::sync::Arc;
 use proto::ids::{FileId, JobId, LogIndex};
 use proto::tree::ModificationTime;
 
-use super::tree::Tree;
+use super::tree::{FileOwner, Tree};
 
 /// The bits of an inode number that hold the entry, enough for the largest tree file.
 const ENTRY_BITS: u32 = 28;
@@ -121,6 +121,8 @@ pub struct Part {
     pub mode: u16,
     /// The modification time of its root, if stored.
     pub modified: Option<ModificationTime>,
+    /// The owner of its entries, unless that is the user of the mount.
+    pub owner: Option<FileOwner>,
 }
 
 #[derive(Debug)]
@@ -294,7 +296,7 @@ mod tests {
 
     fn part() -> Part {
         let source = Source::Stored { tree: FileId(1), length: None };
-        Part { source, parent: Inode::ROOT, mode: 0o755, modified: None }
+        Part { source, parent: Inode::ROOT, mode: 0o755, modified: None, owner: None }
     }
 
     #[test]

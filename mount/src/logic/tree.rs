@@ -13,6 +13,16 @@ use proto::tree::{Folder, ModificationTime, Node};
 /// folders.
 pub const FOLDER_MODE: u16 = 0o755;
 
+/// The permission bits of a folder with the inputs of a job, which other accounts must not enter.
+pub const PRIVATE_FOLDER_MODE: u16 = 0o700;
+
+/// The user and the group that own the files of a tree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileOwner {
+    pub uid: u32,
+    pub gid: u32,
+}
+
 /// The permission bits of a file without a stored mode.
 pub const FILE_MODE: u16 = 0o644;
 

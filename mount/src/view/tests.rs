@@ -74,7 +74,7 @@ fn view_with_space(folder: &std::path::Path, space: usize) -> (Arc<View>, FileId
     let fetch = workers("test-fetch", 100);
     let blocks = Blocks::new(cache, found, 1 << 20, Arc::clone(&origin), fetch);
     let files = Files::new(Arc::new(blocks), origin, workers("test-lookup", space));
-    (Arc::new(View::new(Arc::new(files), (0, 0), Scope::Cluster)), file)
+    (Arc::new(View::new(Arc::new(files), FileOwner::of_process(), Scope::Cluster)), file)
 }
 
 fn look(view: &Arc<View>, folder: Inode, name: &str) -> Result<Inode, Refusal> {
@@ -89,7 +89,7 @@ fn look(view: &Arc<View>, folder: Inode, name: &str) -> Result<Inode, Refusal> {
 /// Adds a job with one input and looks up that input.
 fn input(view: &Arc<View>, job: u128, input: ResolvedInput) -> Inode {
     let job = JobId(job);
-    view.add_job(job, &[("a".to_owned(), input)]).unwrap();
+    view.add_job(job, &[("a".to_owned(), input)], FileOwner::of_process()).unwrap();
     let path = [job.to_string(), INPUTS.to_owned(), "a".to_owned()];
     path.iter().fold(Inode::JOBS, |folder, name| look(view, folder, name).unwrap())
 }

@@ -118,6 +118,7 @@ impl View {
             parent: Inode::TREES,
             mode: LINK_MODE,
             modified: None,
+            owner: None,
         })
     }
 }

@@ -40,6 +40,17 @@ impl TaskReason {
         let text = String::new();
         TaskReason { reason, first_task, task_count, subject, number, text }
     }
+
+    /// Hides a text that may have a name, a path or an address, for a key that may not read the job.
+    pub fn hide_details(&mut self) {
+        let is_of_queue = matches!(
+            self.reason,
+            Reason::After | Reason::Stopping | Reason::TooLarge | Reason::NoWorker
+        );
+        if !is_of_queue && !self.text.is_empty() {
+            "private".clone_into(&mut self.text);
+        }
+    }
 }
 
 /// Encodes an `explain_reply` without a request ID. Explanations and text beyond the limits are

@@ -12,7 +12,7 @@ item! {
         role: u8,
         /// The node that has the key; zero for a person or an invitation.
         entry_uuid: WireUuid,
-        /// A digest of the name of a personal worker's owner; otherwise zero.
+        /// A digest of the name of the only person whose data the key reads; zero if it reads all.
         owner_uuid: WireUuid,
     }
 }

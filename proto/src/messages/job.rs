@@ -109,7 +109,7 @@ message! {
         owner_length: u64,
     }
     parts {
-        /// The job's name.
+        /// The job's name; empty for a key that may not read the job.
         name: [u8; "UTF-8"] by name_length,
         /// The submitter, as claimed by the submitting client.
         owner: [u8; "UTF-8"] by owner_length,
@@ -125,6 +125,10 @@ message! {
         seen_index: u64,
         /// Bytes of `selector`.
         selector_length: u64,
+        later {
+            /// 1 to get the outline of a job that the sender may not read, in place of a refusal.
+            takes_outline: u8,
+        }
     }
     parts {
         /// A job's name, an unambiguous prefix of its UUID, or `last`.
@@ -150,6 +154,12 @@ message! {
         num_input_files: u64,
         /// Bytes of `description`.
         description_length: u64,
+        later {
+            /// 1 if the description has only the job's owner, resources and task numbers.
+            is_outline: u8,
+            /// 1 if the job is another person's, whose results the sender must not take for its own.
+            is_foreign: u8,
+        }
     }
     parts {
         /// A script that begins with `#!`; empty if the description names the program.
@@ -461,6 +471,10 @@ message! {
         status_length: u64,
         /// Number of `ranges`.
         range_count: u64,
+        later {
+            /// 1 if the client wants segments of a job that it may not read, and gets none.
+            is_private: u8,
+        }
     }
     parts {
         /// The job's state; empty if the job is unknown or forgotten.

@@ -72,6 +72,10 @@ message! {
         prefix_length: u64,
         /// Bytes of `after`.
         after_length: u64,
+        later {
+            /// 1 if `prefix` is a whole key. If the sender may not read that key, it is refused.
+            is_lookup: u8,
+        }
     }
     parts {
         /// Only keys with this prefix.
@@ -90,11 +94,19 @@ message! {
         key_length: u64,
         /// Bytes of `value`.
         value_length: u64,
+        later {
+            /// 1 for a name that all members may read.
+            is_shared: u8,
+            /// Bytes of `owner`.
+            owner_length: u64,
+        }
     }
     parts {
         /// The key.
         key: [u8; "bytes"] by key_length,
         /// The value.
         value: [u8; "bytes"] by value_length,
+        /// The owner of a name in a closed cluster.
+        owner: [u8; "UTF-8"] by owner_length,
     }
 }

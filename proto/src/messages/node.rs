@@ -408,6 +408,10 @@ message! {
         later {
             /// Bytes of `statuses`.
             statuses_length: u64,
+            /// Number of `mixing`.
+            mixing_count: u64,
+            /// 1 if shared workers must keep the tasks of different people apart.
+            separates_people: u8,
         }
     }
     parts {
@@ -416,6 +420,8 @@ message! {
         /// If wanted, a line for each of them with the `telemetry_status` that followed its last
         /// heartbeat, or an empty line. Workers send one while their heartbeats are stretched.
         statuses: [u8; "UTF-8 JSON lines"] by statuses_length,
+        /// The shared ones of `workers` that cannot keep people apart.
+        mixing: [WireUuid; "uuid"] by mixing_count,
     }
 }
 

@@ -122,6 +122,10 @@ message! {
         weight_count: u64,
         /// Number of `ranks`.
         rank_count: u64,
+        later {
+            /// 1 if shared workers must keep the tasks of different people apart.
+            separates_people: u8,
+        }
     }
     parts {
         /// The weights of owners.

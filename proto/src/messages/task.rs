@@ -61,6 +61,8 @@ message! {
             may_hand_back: u8,
             /// 1 if the tasks run in place, and an earlier attempt on a silent worker may still be alive.
             may_overlap: u8,
+            /// 1 if the tasks must be kept apart from those of other people, and read only their owner's jobs.
+            separates_people: u8,
         }
     }
     parts {
@@ -248,6 +250,8 @@ message! {
             is_for_upkeep: u8,
             /// 1 if the worker proves its live sets, and builds them without a slot or free space.
             proves_live_sets: u8,
+            /// 1 if the worker can keep the tasks of different people apart.
+            can_separate_people: u8,
         }
     }
     parts {

@@ -31,14 +31,18 @@ pub(crate) fn protocol() -> String {
 }
 
 fn catalogue() -> String {
-    let mut text = String::from("| number | message | from | to | rule | reply |\n");
-    text.push_str("| --- | --- | --- | --- | --- | --- |\n");
-    for Layout { message_type, name, from, to, answer, .. } in MESSAGES {
+    let mut text = String::from("| number | message | from | to | audience | rule | reply |\n");
+    text.push_str("| --- | --- | --- | --- | --- | --- | --- |\n");
+    for Layout { message_type, name, from, to, audience, answer, .. } in MESSAGES {
+        let audience = format!("{audience:?}").to_lowercase();
         let answer = answer.map_or("|".to_owned(), |(rule, reply)| {
             format!("{rule:?} | `{}`", proto::catalogue::name(reply)).to_lowercase()
         });
-        writeln!(text, "| {message_type:#04x} | [`{name}`](#{name}) | {from} | {to} | {answer} |")
-            .unwrap();
+        writeln!(
+            text,
+            "| {message_type:#04x} | [`{name}`](#{name}) | {from} | {to} | {audience} | {answer} |"
+        )
+        .unwrap();
     }
     text
 }

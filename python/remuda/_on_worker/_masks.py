@@ -1,4 +1,4 @@
-"""Hides secrets in the exceptions and warnings of a call, which every member can read."""
+"""Hides secrets in the exceptions and warnings of a call, which are stored with its results."""
 
 from __future__ import annotations
 

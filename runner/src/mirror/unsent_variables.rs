@@ -55,7 +55,7 @@ impl UnsentVariables {
             with("--env")
         );
         Err(Failure::usage(text).hint(format!(
-            "the cluster's members can read such a value, unlike one of --secret; if tasks need none, \
+            "the job keeps such a value, unlike one of --secret; if tasks need none, \
              begin with `env{}`",
             with("-u")
         )))

@@ -137,7 +137,10 @@ impl Upload {
                 .map(PathBuf::as_path),
         );
         if self.tree.is_none() {
-            output::note(Code::Sending, &self.announcement(paths.len()));
+            output::note(
+                Code::Sending,
+                &self.announcement(paths.len(), client.is_private().or_fail()?),
+            );
         }
         let mut left_out = Vec::from_iter(std::mem::take(&mut self.selection.left_out));
         left_out.retain(|entry| self.noted.insert(entry.clone()));
@@ -175,13 +178,14 @@ impl Upload {
     }
 
     /// Returns the one line that says what goes where, and what tasks find changed there.
-    fn announcement(&self, file_count: usize) -> String {
+    fn announcement(&self, file_count: usize, is_private: bool) -> String {
         let files = if file_count == 1 { "file" } else { "files" };
         let size = format_bytes(self.selection.byte_count);
         let further = if self.has_further_items { " and those of further items" } else { "" };
         let names = if self.unsent_names.is_some() { " and the names around them" } else { "" };
+        let readers = if is_private { "" } else { ", whose members can read them" };
         let mut line = format!(
-            "sending {file_count} {files} ({size}){further}{names} to the cluster {}, whose members can read them",
+            "sending {file_count} {files} ({size}){further}{names} to the cluster {}{readers}",
             self.cluster_name
         );
         if self.selection.passed_over().filter_map(Path::file_name).any(is_hidden) {

@@ -238,7 +238,7 @@ enum Reply {
 fn read(record: &Record<'_>) -> Option<Reply> {
     match record.message_type() {
         KeyEntry::TYPE => {
-            let (_, [_, value]) = record.open::<KeyEntry, 2>().ok()?;
+            let (_, [_, value, _]) = record.open::<KeyEntry, 3>().ok()?;
             Some(match record.request_id() {
                 AUDIT => Reply::Audit(Audit::decode(value)?),
                 RequestId(number) => Reply::Answer(number, Answer::decode(value)?),

@@ -432,7 +432,7 @@ impl MemberProcess {
     ) {
         if let Some(TicketOwner::Client(to, request)) = self.askers.remove(&ticket) {
             let head = KeyEntry { version: index.0, ..Default::default() };
-            let mut record = encode(&head, &[b"", content]);
+            let mut record = encode(&head, &[b"", content, b""]);
             set_request_id(&mut record, request);
             self.edge.perform(now, NetworkEffect::Send { to, record }, requests);
         }

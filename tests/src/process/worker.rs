@@ -138,6 +138,7 @@ impl WorkerProcess {
         let setting = WorkerParams {
             tenure: if place == ALLOCATED_PLACE { Tenure::Allocation } else { Tenure::Own },
             is_for_upkeep: false,
+            can_separate_people: true,
             node,
             incarnation,
             cluster: cluster_of(start),

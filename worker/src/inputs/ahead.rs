@@ -20,6 +20,8 @@ use super::{InputError, Inputs, JobInputs, LineReader};
 use crate::logic::inventory::WaitingRange;
 use crate::logic::job::JobSpec;
 use crate::runtime::Cancel;
+use crate::spawn::TaskUser;
+use crate::spawn::people::{Identity, People};
 
 /// The most ranges and tasks that are looked at.
 const RANGES: usize = 32;
@@ -27,6 +29,8 @@ const TASKS: usize = 256;
 
 /// The most bytes that are fetched for waiting tasks. They also take at most a quarter of the cache.
 const BYTES: u64 = 256 << 20;
+
+type FoundUser = Result<Option<(TaskUser, Vec<u32>)>, String>;
 
 /// The handle of the thread that fetches. Dropping it ends the thread after its current fetch.
 #[derive(Debug)]
@@ -58,7 +62,7 @@ impl Shared {
 }
 
 impl Prefetcher {
-    pub(crate) fn start(inputs: &Inputs) -> io::Result<Prefetcher> {
+    pub(crate) fn start(inputs: &Inputs, people: People) -> io::Result<Prefetcher> {
         let shared = Arc::<Shared>::default();
         let cancel = Cancel::new(std::thread::current());
         let ahead = Ahead {
@@ -68,6 +72,8 @@ impl Prefetcher {
             cancel: cancel.clone(),
             fetched: BTreeMap::new(),
             lines: None,
+            people,
+            users: BTreeMap::new(),
         };
         std::thread::Builder::new().name("inputs ahead".to_owned()).spawn(|| ahead.run())?;
         Ok(Prefetcher { shared, cancel })
@@ -108,6 +114,9 @@ impl Drop for Prefetcher {
 
 /// The state of the thread.
 struct Ahead {
+    people: People,
+    /// A look-up may go over the network.
+    users: BTreeMap<Identity, FoundUser>,
     inputs: Arc<super::Shared>,
     shared: Arc<Shared>,
     cancel: Cancel,
@@ -143,7 +152,12 @@ impl Ahead {
         let mut small = Vec::new();
         let mut has_all = true;
         'ranges: for (spec, tasks) in ranges {
-            let Ok(prepared) = self.inputs.prepare(spec, &|| true, &self.cancel) else { continue };
+            let user = self.users.entry(self.people.identity_of(spec));
+            let Ok(person) = user.or_insert_with_key(Identity::user) else { continue };
+            let user = person.as_ref().map(|(user, _)| *user).or(self.inputs.common_user);
+            let Ok(prepared) = self.inputs.prepare(spec, user, &|| true, &self.cancel) else {
+                continue;
+            };
             let Some(view) = prepared.view() else { continue };
             for task in tasks.clone() {
                 if self.fetched.contains_key(&(spec.job, task)) {

@@ -99,7 +99,7 @@ fn is_final(error: &ClientError) -> bool {
         ClientError::Tree(_) | ClientError::TooLarge { .. } | ClientError::OtherLength { .. } => {
             true
         }
-        _ => false,
+        _ => error.is_private(),
     }
 }
 

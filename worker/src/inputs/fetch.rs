@@ -27,6 +27,7 @@ use super::read_only;
 use super::step::StepInputs;
 use super::view::{JobInputs, JobOutputsInput, Trees, shared_inputs, unnamed};
 use crate::logic::job::JobSpec;
+use crate::spawn::{TaskUser, restrict_to};
 
 /// The mode of files: readable by all, writable by none.
 const READABLE: u32 = 0o444;
@@ -64,7 +65,12 @@ impl Fetch<'_> {
     /// Fetches everything that the job needs. On failure, the caller must remove the folder.
     ///
     /// `tree_count` is the number of tasks that may need [`LinkTrees`] at once.
-    pub(super) fn whole(&self, spec: &JobSpec, tree_count: u64) -> Result<JobInputs, InputError> {
+    pub(super) fn whole(
+        &self,
+        spec: &JobSpec,
+        user: Option<TaskUser>,
+        tree_count: u64,
+    ) -> Result<JobInputs, InputError> {
         let spec = match &spec.description.runtime {
             Runtime::Stored { file, length } => self.stored(spec, *file, *length)?,
             Runtime::Command { .. }
@@ -74,7 +80,7 @@ impl Fetch<'_> {
             | Runtime::LiveSet { .. } => spec.clone(),
         };
         fs::create_dir_all(&self.folder)
-            .and_then(|()| set_mode(&self.folder, PASSABLE))
+            .and_then(|()| user.map_or(Ok(()), |user| restrict_to(&self.folder, user)))
             .map_err(|error| self.trouble(&error))?;
         let mut dates = Dates::of(&spec, self.client)?;
         let (mut results, parts) = JobOutputsInput::prepare(&spec, self, &mut dates)?;
@@ -97,8 +103,11 @@ impl Fetch<'_> {
         }
         let lines = spec.description.lines;
         let lines = lines.map(|lines| LineReader::new(self.client.clone(), lines));
-        let step =
-            spec.options.step_plan.map(|plan| StepInputs::read(self.client, plan)).transpose()?;
+        let step = spec
+            .options
+            .step_plan
+            .map(|plan| StepInputs::read(self.client, plan, spec.reader()))
+            .transpose()?;
         let mut copied_folders = vec![inputs.clone(), self.folder.join(read_only::RESULTS)];
         copied_folders.retain(|folder| {
             folder.starts_with(&self.folder)
@@ -473,9 +482,6 @@ fn not_started(missing: InputError) -> InputError {
     }
 }
 
-/// The mode of folders that tasks of any user must be able to traverse.
-pub(super) const PASSABLE: u32 = 0o711;
-
 #[cfg(test)]
 mod tests {
     use proto::description::{DESCRIPTION_VERSION, Input, JobDescription, Retry};
@@ -492,6 +498,8 @@ mod tests {
         JobSpec {
             may_hand_back: false,
             may_overlap: false,
+            separates_people: false,
+            owner: Default::default(),
             options: Default::default(),
             job: JobId(1),
             task_count: 1,

@@ -13,8 +13,8 @@ use std::sync::{Arc, Weak};
 
 use client::{Client, ResultTree};
 use mount::{
-    Aliases, CacheAccess, FailedReads, ImageMountError, Images, Mount, MountConfig, MountError,
-    MountingError, Readers, ResolvedInput, ResultTrees, Sharing, THREADS, Watchdog,
+    Aliases, CacheAccess, FailedReads, FileOwner, ImageMountError, Images, Mount, MountConfig,
+    MountError, MountingError, ResolvedInput, ResultTrees, Sharing, THREADS, Watchdog,
 };
 use parking_lot::{Mutex, MutexGuard};
 use proto::ids::{BlockId, JobId};
@@ -73,8 +73,6 @@ pub(super) struct Mounted {
     data: PathBuf,
     cache_bytes: u64,
     client: Arc<Client>,
-    /// The user and group that own the files in images, if tasks run as a separate user.
-    readers: Readers,
     /// The trees of the results that are mounted.
     pub(super) results: Arc<ResultTrees>,
     /// True if inputs are mounted as images.
@@ -102,6 +100,7 @@ struct MountedJob {
     /// The number under which the job was last mounted.
     number: u64,
     inputs: NamedInputs,
+    owner: FileOwner,
     /// The number of broken connections plus the job's read failures on earlier mounts.
     failed_before: FailedReads,
     /// True if the job's tasks read from an image.
@@ -117,7 +116,6 @@ impl Mounted {
         cache_bytes: u64,
         client: Arc<Client>,
         way: MountWay,
-        readers: Readers,
     ) -> io::Result<Mounted> {
         let data = data.canonicalize()?;
         // A dead mount of an earlier incarnation exists but does not look like a folder, so accept
@@ -135,7 +133,6 @@ impl Mounted {
             data,
             cache_bytes,
             client,
-            readers,
             results: Arc::default(),
             has_images,
             state,
@@ -200,7 +197,7 @@ impl Mounted {
     fn images(&self, mount: &Mount) -> Result<Arc<Images>, mount::ImagesError> {
         let hidden = self.data.join(IMAGES);
         let folder = self.data.join(TREES);
-        mount.start_images(&hidden, &folder, self.readers).map(Arc::new)
+        mount.start_images(&hidden, &folder).map(Arc::new)
     }
 
     /// Mounts a job's inputs under `number` and returns their path. `make_space` evicts an idle job,
@@ -210,42 +207,54 @@ impl Mounted {
         job: JobId,
         number: u64,
         inputs: NamedInputs,
+        owner: FileOwner,
         make_space: &dyn Fn() -> bool,
     ) -> Result<PathBuf, String> {
         let is_small = |input| matches!(input, &ResolvedInput::File { length: ..=PLAIN_BYTES, .. });
         if matches!(&inputs[..], [(name, input)] if name == SHOWN && is_small(input)) {
             self.remount_if_notified();
-            return self.add(job, number, inputs, None);
+            return self.add(job, number, inputs, owner, None);
         }
         self.remount_if_broken();
         let images = self.state().images.clone();
         // Do not hold the lock here: this may fetch trees from storage.
         let image = images.as_ref().and_then(|images| {
-            let shown = show_image(images, number, &inputs, make_space);
+            let shown = show_image(images, number, &inputs, owner, make_space);
             let reported = |error| {
                 let error = node::log::chain(&error);
                 tracing::warn!(%job, error, "a job's inputs are not mounted as EROFS");
             };
             shown.map_err(reported).ok()
         });
-        self.add(job, number, inputs, images.zip(image))
+        self.add(job, number, inputs, owner, images.zip(image))
     }
 
     /// Shows inputs only in the plain mount, under [`NO_IMAGE`].
-    pub(super) fn show_plain(&self, job: JobId, inputs: NamedInputs) -> Result<PathBuf, String> {
-        self.add(job, NO_IMAGE, inputs, None)
+    pub(super) fn show_plain(
+        &self,
+        job: JobId,
+        inputs: NamedInputs,
+        owner: FileOwner,
+    ) -> Result<PathBuf, String> {
+        self.add(job, NO_IMAGE, inputs, owner, None)
     }
 
     /// Like [`Mounted::show_plain`], for paths that the plain mount shows already.
-    pub(super) fn show_aliases(&self, job: JobId, aliases: &Aliases) -> io::Result<PathBuf> {
+    pub(super) fn show_aliases(
+        &self,
+        job: JobId,
+        aliases: &Aliases,
+        owner: FileOwner,
+    ) -> io::Result<PathBuf> {
         let mut state = self.state();
         let mount = state.mount.as_ref().ok_or_else(|| io::Error::other("the mount is gone"))?;
-        mount.add_aliases(job, aliases)?;
+        mount.add_aliases(job, aliases, owner)?;
         let path = mount.path_of_inputs(job);
         // A repair need not show them again: the task that has them loses its attempt.
         let shown = MountedJob {
             number: NO_IMAGE,
             inputs: Vec::new(),
+            owner,
             failed_before: FailedReads::default(),
             is_image: false,
             is_away: false,
@@ -265,13 +274,14 @@ impl Mounted {
         job: JobId,
         number: u64,
         inputs: NamedInputs,
+        owner: FileOwner,
         image: Option<(Arc<Images>, PathBuf)>,
     ) -> Result<PathBuf, String> {
         let mut state = self.state();
         let Some(mount) = &state.mount else {
             return Err("the mount that shows inputs is gone".to_owned());
         };
-        mount.add_job(job, &inputs).map_err(|error| error.to_string())?;
+        mount.add_job(job, &inputs, owner).map_err(|error| error.to_string())?;
         // If the connection broke in the meantime, the image is no longer mounted.
         let is_current = |images| state.images.as_ref().is_some_and(|it| Arc::ptr_eq(it, &images));
         let image = image.and_then(|(images, path)| is_current(images).then_some(path));
@@ -281,7 +291,7 @@ impl Mounted {
         let before = state.jobs.get(&job);
         let failed_before = before
             .map_or_else(FailedReads::default, |it| it.failed_before + state.image_failures(it));
-        let shown = MountedJob { number, inputs, failed_before, is_image, is_away: false };
+        let shown = MountedJob { number, inputs, owner, failed_before, is_image, is_away: false };
         state.jobs.insert(job, shown);
         Ok(path)
     }
@@ -347,7 +357,7 @@ impl Mounted {
                 Ok(mount) => {
                     tracing::warn!(at = %mount.at().display(), "the mount was gone and is made again");
                     for (job, shown) in &mut state.jobs {
-                        let added = mount.add_job(*job, &shown.inputs);
+                        let added = mount.add_job(*job, &shown.inputs, shown.owner);
                         shown.is_away = added.is_err();
                         if let Err(error) = added {
                             tracing::warn!(%job, %error, "inputs are not shown any more");
@@ -383,7 +393,7 @@ impl Mounted {
         };
         tracing::warn!("the connection with images was gone and is made again");
         for (job, shown) in state.jobs.iter_mut().filter(|(_, shown)| shown.is_image) {
-            match images.show(shown.number, &shown.inputs) {
+            match images.show(shown.number, &shown.inputs, shown.owner) {
                 Ok(_) => shown.is_away = false,
                 Err(error) => {
                     let error = node::log::chain(&error);
@@ -461,10 +471,11 @@ fn show_image(
     images: &Images,
     number: u64,
     inputs: &NamedInputs,
+    owner: FileOwner,
     make_space: &dyn Fn() -> bool,
 ) -> Result<PathBuf, ImageMountError> {
     loop {
-        match images.show(number, inputs) {
+        match images.show(number, inputs, owner) {
             Err(ImageMountError::Full) if make_space() => {}
             shown => return shown,
         }

@@ -19,17 +19,19 @@ use super::view::Watched;
 use super::{InputError, Job, JobInputs, MayWait, Phase, Prepared, Shared, State};
 use crate::logic::job::JobSpec;
 use crate::runtime::Cancel;
+use crate::spawn::TaskUser;
 
 impl Shared {
     /// Works like [`Shared::prepare`], for a task that gets the paths of the inputs.
     pub(super) fn prepare_unchanged(
         self: &Arc<Shared>,
         spec: &JobSpec,
+        user: Option<TaskUser>,
         may_wait: MayWait<'_>,
         cancel: &Cancel,
     ) -> Result<Prepared, InputError> {
         loop {
-            let mut prepared = self.prepare(spec, may_wait, cancel)?;
+            let mut prepared = self.prepare(spec, user, may_wait, cancel)?;
             let view = prepared.view().filter(|view| !view.copied_folders.is_empty());
             let (Some(view), Some(events)) = (view, &self.file_events) else { return Ok(prepared) };
             prepared.shared_use = self.begin_use(view, prepared.is_own_copy(), events, cancel);

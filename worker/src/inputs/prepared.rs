@@ -36,7 +36,7 @@ impl Prepared {
 
     /// Returns true if tasks no longer share the data, because one has changed it.
     pub(crate) fn is_own_copy(&self) -> bool {
-        self.used.as_ref().zip(self.view()).is_some_and(|(used, view)| used.key != view.spec.job)
+        self.used.as_ref().is_some_and(|used| used.is_own_copy)
     }
 
     /// Returns a number that changes if the data is removed and prepared again.

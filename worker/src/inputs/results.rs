@@ -24,6 +24,7 @@ use super::fetch::Fetch;
 use super::link_trees::NamedPath;
 use super::mounted::input_of;
 use super::omissions;
+use super::other_jobs::refuse_private;
 use super::view::JobOutputsInput;
 use super::{Inputs, Shown, read_only};
 use crate::logic::job::JobSpec;
@@ -56,6 +57,10 @@ impl JobOutputsInput {
                 retry => retry.clone().filter(|it| it.job.is_nil()),
             };
             let whole = client.whole_of_original(input.job).map_err(failed)?;
+            // The masters have checked the named job, but its original may have come later.
+            if whole.id() != input.job {
+                refuse_private(spec.reader(), whole.id(), whole.owner()).map_err(failed)?;
+            }
             let done = whole.summary().done_count;
             let count = whole.task_count();
             let gap = (input.path.is_empty() && done < count).then(|| {

@@ -13,7 +13,7 @@ use proto::ids::JobId;
 use proto::tree::{Entry, ModificationTime, Node};
 
 use super::mounted::{NO_IMAGE, SHOWN, input_of};
-use super::{InputError, Inputs, NamedPath, Shared, missing};
+use super::{InputError, Inputs, NamedPath, Shared, file_owner, missing};
 
 /// A folder of the mount that lasts as long as this value.
 #[derive(Debug)]
@@ -57,7 +57,11 @@ impl Inputs {
             .map_err(|it| missing(&shared.client, "an input", &it))?;
         let tree = Arc::new(tree);
         mounted.results.add(&tree);
-        let path = mounted.show_plain(job, vec![(SHOWN.to_owned(), input_of(&tree))]);
+        let path = mounted.show_plain(
+            job,
+            vec![(SHOWN.to_owned(), input_of(&tree))],
+            file_owner(self.user),
+        );
         let path = path.map_err(InputError::Trouble)?.join(SHOWN);
         Ok(Some(Shown { path, shared, job, tree: Some(tree), _aliases: None }))
     }
@@ -83,7 +87,7 @@ impl Inputs {
         let aliases = Aliases::open(&entries).map_err(failed)?;
         let mounted =
             shared.mounted.as_ref().ok_or_else(|| failed(ErrorKind::Unsupported.into()))?;
-        let path = mounted.show_aliases(job, &aliases).map_err(failed)?;
+        let path = mounted.show_aliases(job, &aliases, file_owner(self.user)).map_err(failed)?;
         Ok(Shown { path, shared, job, tree: None, _aliases: Some(aliases) })
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use client::{Client, ClientError, OutputMatch, ResultReader, StepResult};
 use parking_lot::Mutex;
+use proto::access::Reader;
 use proto::flow::{
     self, Content, InputKind, InputRule, Outcome, Part, Report, Skip, StepPlan, StoredFile,
     TaskAddress, TaskPlan, Times, TimesByPath,
@@ -16,6 +17,7 @@ use proto::status::{Cause, OutputKind, TaskState};
 use template::placeholders::{Values, capture, fill_pattern, names};
 
 use super::error::{InputError, missing};
+use super::other_jobs::refuse_private;
 
 /// The most notices that a task takes over from those that it reads.
 const NOTICES: usize = 5;
@@ -25,6 +27,8 @@ const NOTICES: usize = 5;
 pub(crate) struct StepInputs {
     pub(crate) plan: StepPlan,
     client: Arc<Client>,
+    /// Whose jobs the plan may name.
+    reader: Reader,
     readers: Mutex<BTreeMap<JobId, Arc<ResultReader>>>,
 }
 
@@ -63,12 +67,16 @@ pub(crate) fn invalid(text: String) -> InputError {
 }
 
 impl StepInputs {
-    pub(super) fn read(client: &Arc<Client>, plan: FileId) -> Result<StepInputs, InputError> {
+    pub(super) fn read(
+        client: &Arc<Client>,
+        plan: FileId,
+        reader: Reader,
+    ) -> Result<StepInputs, InputError> {
         let bytes =
             client.get_bytes(plan).map_err(|error| missing(client, "the step's plan", &error))?;
         let plan =
             flow::decode(&bytes).ok_or_else(|| invalid("the step's plan cannot be read".into()))?;
-        Ok(StepInputs { plan, client: client.clone(), readers: Mutex::default() })
+        Ok(StepInputs { plan, client: client.clone(), reader, readers: Mutex::default() })
     }
 
     pub(crate) fn find(&self, origin: TaskIndex) -> Result<FoundInputs, InputError> {
@@ -104,7 +112,9 @@ impl StepInputs {
             Some(reader) => reader,
             None => {
                 self.client.catch_up()?;
-                let new = ResultReader::new(self.client.whole(address.job)?);
+                let whole = self.client.whole(address.job)?;
+                refuse_private(self.reader, address.job, whole.owner())?;
+                let new = ResultReader::new(whole);
                 self.readers.lock().entry(address.job).or_insert(new.into()).clone()
             }
         };

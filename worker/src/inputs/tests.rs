@@ -11,6 +11,8 @@ fn spec(job: u128, runtime: Runtime) -> JobSpec {
     JobSpec {
         may_hand_back: false,
         may_overlap: false,
+        separates_people: false,
+        owner: Default::default(),
         options: Default::default(),
         job: JobId(job),
         task_count: 10,

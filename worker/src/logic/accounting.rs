@@ -2,10 +2,13 @@
 //!
 //! An entry arrives only after the masters have recorded the task's outcome, so only the winning
 //! attempt is kept. A segment is built after two seconds or at 64 KiB. While one segment is being
-//! stored, entries accumulate for the next. See `packing.rs` for tasks with outputs.
+//! stored, entries accumulate for the next. The owners take turns, because no segment mixes them. See
+//! `packing.rs` for tasks with outputs.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 
+use proto::access::OwnerId;
 use proto::digest::Digest;
 use proto::ids::JobId;
 use proto::messages::task::AttemptRange;
@@ -13,7 +16,7 @@ use proto::segment::{self, AccountingEntry, ENTRY_BYTES, NewSection};
 use proto::status::BlockKind;
 use proto::time::{Duration, Instant};
 
-use super::results::StoredSegment;
+use super::results::{Lane, StoredSegment};
 use super::storing::NewSegment;
 
 /// The longest time that an entry waits for more entries.
@@ -32,10 +35,12 @@ const MOST_RANGES: usize = 1_000;
 /// The waiting entries and the segment that is being stored.
 #[derive(Clone, Debug, Default)]
 pub struct Accounting {
-    /// The entries in arrival order, by job and its number of replicas. There may be a million, so
+    /// The entries in arrival order, by lane and job. There may be a million, so
     /// never scan them all.
-    waiting: BTreeMap<(JobId, u8), VecDeque<AccountingEntry>>,
+    waiting: BTreeMap<(Lane, JobId), VecDeque<AccountingEntry>>,
     waiting_count: usize,
+    /// The owner whose turn it is at once, because another has just had one.
+    next_owner: Option<OwnerId>,
     /// The time by which the oldest entry must be packed.
     due: Option<Instant>,
     /// The report to the masters for the segment that is being stored.
@@ -47,19 +52,13 @@ pub struct Accounting {
 
 impl Accounting {
     /// Adds entries of tasks whose outcome is recorded.
-    pub fn add(
-        &mut self,
-        now: Instant,
-        job: JobId,
-        replica_count: u8,
-        entries: Vec<AccountingEntry>,
-    ) {
+    pub fn add(&mut self, now: Instant, job: JobId, lane: Lane, entries: Vec<AccountingEntry>) {
         if entries.is_empty() {
             return;
         }
         self.due.get_or_insert((now + LONGEST_WAIT).max(self.paused_until));
         self.waiting_count += entries.len();
-        self.waiting.entry((job, replica_count)).or_default().extend(entries);
+        self.waiting.entry((lane, job)).or_default().extend(entries);
     }
 
     /// Stops waiting for more entries from now on, because the worker is shutting down.
@@ -89,6 +88,7 @@ impl Accounting {
     pub fn next_segment(&mut self, now: Instant) -> Option<NewSegment> {
         let is_time = self.waiting_count >= ENOUGH
             || self.is_urgent
+            || self.next_owner.is_some()
             || self.due.is_some_and(|due| now >= due);
         if self.storing.is_some() || !is_time || self.waiting_count == 0 {
             return None;
@@ -103,12 +103,14 @@ impl Accounting {
         let mut ranges: Vec<AttemptRange> = Vec::new();
         let mut space = MOST;
         let mut replica_count = 0;
+        let first_owner = self.waiting.keys().next().map(|(lane, _)| lane.owner);
+        let owner = self.next_owner.or(first_owner).unwrap_or_default();
+        let first_key = (Lane { owner, replica_count: 0 }, JobId(0));
+        let last_key = (Lane { owner, replica_count: u8::MAX }, JobId(u128::MAX));
         while space > 0
             && ranges.len() < MOST_RANGES
-            && let Some(mut job) = self.waiting.first_entry()
+            && let Some((&(lane, id), of_job)) = self.waiting.range_mut(first_key..=last_key).next()
         {
-            let (id, replicas_of_job) = *job.key();
-            let of_job = job.get_mut();
             let mut entries: Vec<_> = of_job.drain(..space.min(of_job.len())).collect();
             entries.sort_unstable_by_key(|entry| (entry.task_index, entry.attempt));
             let mut fits = |entry: &AccountingEntry| extend(&mut ranges, id, entry.task_index);
@@ -117,16 +119,18 @@ impl Accounting {
                 of_job.push_front(entry);
             }
             if of_job.is_empty() {
-                job.remove();
+                self.waiting.remove(&(lane, id));
             }
             space -= taken;
             self.waiting_count -= taken;
             if taken == 0 {
                 break;
             }
-            replica_count = replica_count.max(replicas_of_job);
+            replica_count = replica_count.max(lane.replica_count);
             sections.push((id, entries));
         }
+        let mut later = self.waiting.range((Bound::Excluded(last_key), Bound::Unbounded));
+        self.next_owner = later.next().map(|((lane, _), _)| lane.owner);
         self.due = (self.waiting_count > 0).then_some(now + LONGEST_WAIT);
         let parts: Vec<NewSection<'_>> = sections
             .iter()
@@ -136,7 +140,7 @@ impl Accounting {
         let file = Digest::of(BlockKind::Content, &content).file_id();
         (
             StoredSegment { file, ranges, stored_round: 0 },
-            NewSegment { file, content, replica_count },
+            NewSegment { file, content, lane: Lane { owner, replica_count } },
         )
     }
 
@@ -192,6 +196,10 @@ mod tests {
 
     use super::*;
 
+    fn lane(replica_count: u8) -> Lane {
+        Lane { owner: OwnerId::NONE, replica_count }
+    }
+
     fn entries(tasks: Range<u64>) -> Vec<AccountingEntry> {
         let entry = |task_index| AccountingEntry { task_index, ..Default::default() };
         tasks.map(entry).collect()
@@ -204,7 +212,7 @@ mod tests {
     #[test]
     fn few_entries_wait_two_seconds_and_many_do_not() {
         let mut accounting = Accounting::default();
-        accounting.add(Instant(5), JobId(2), 0, entries(0..10));
+        accounting.add(Instant(5), JobId(2), lane(0), entries(0..10));
         assert_eq!(accounting.next_segment(Instant(5)), None);
         let due = accounting.next_deadline().unwrap();
         assert_eq!(due.since(Instant(5)), LONGEST_WAIT);
@@ -212,8 +220,8 @@ mod tests {
         assert_eq!(Segment::open(&segment.content).unwrap().sections().len(), 1);
 
         // While a segment is being stored, entries accumulate regardless of their number.
-        accounting.add(due, JobId(2), 0, entries(100..1_500));
-        accounting.add(due, JobId(1), 0, entries(7..8));
+        accounting.add(due, JobId(2), lane(0), entries(100..1_500));
+        accounting.add(due, JobId(1), lane(0), entries(7..8));
         assert_eq!(accounting.next_segment(due + LONGEST_WAIT), None);
         let stored = accounting.stored(1).unwrap();
         assert_eq!((stored.file, tasks(&stored)), (segment.file, vec![(0, 10)]));
@@ -230,11 +238,31 @@ mod tests {
         accounting.flush_at_once();
         for (counts, wanted) in [([0, 4, 3], 4), ([0, 0, 0], 0)] {
             for (job, count) in (1..).zip(counts) {
-                accounting.add(Instant(5), JobId(job), count, entries(0..1));
+                accounting.add(Instant(5), JobId(job), lane(count), entries(0..1));
             }
-            assert_eq!(accounting.next_segment(Instant(5)).unwrap().replica_count, wanted);
+            assert_eq!(accounting.next_segment(Instant(5)).unwrap().lane.replica_count, wanted);
             assert!(accounting.stored(1).is_some());
         }
+    }
+
+    #[test]
+    fn owners_take_turns_and_share_no_segment() {
+        let mut accounting = Accounting::default();
+        let owners = ["anna", "bob"].map(OwnerId::of);
+        let mut turns = Vec::new();
+        for round in 0..4 {
+            for (job, owner) in (0..).zip(owners) {
+                let tasks = entries(round * 10_000..(round + 1) * 10_000);
+                accounting.add(Instant(5), JobId(job), Lane { owner, replica_count: 0 }, tasks);
+            }
+            let segment = accounting.next_segment(Instant(5)).unwrap();
+            let read = Segment::open(&segment.content).unwrap();
+            let [section] = read.sections() else { panic!("several jobs") };
+            assert_eq!(owners[section.job.0 as usize], segment.lane.owner);
+            turns.push(section.job.0);
+            accounting.stored(1).unwrap();
+        }
+        assert!(turns == [0, 1, 0, 1] || turns == [1, 0, 1, 0], "{turns:?}");
     }
 
     #[test]
@@ -242,10 +270,10 @@ mod tests {
         let mut accounting = Accounting::default();
         let now = Instant(5);
         for job in 0..3 {
-            accounting.add(now, JobId(job), 0, entries(0..20_000));
+            accounting.add(now, JobId(job), lane(0), entries(0..20_000));
         }
         let scattered = (0..5_000).flat_map(|n| entries(3 * n..3 * n + 1)).rev().collect();
-        accounting.add(now, JobId(9), 0, scattered);
+        accounting.add(now, JobId(9), lane(0), scattered);
         accounting.flush_at_once();
         let mut seen = 0;
         while let Some(segment) = accounting.next_segment(now) {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use node::logic::network::{Link, NetworkEffect, Peer};
 use node::logic::ranges::range_of;
 use node::logic::refusal::Refusal;
+use proto::access::OwnerId;
 use proto::description::{DEFAULT_GRACE, LAST_SAVE_TIME, Runtime};
 use proto::ids::{Epoch, FileId, JobId};
 use proto::limits;
@@ -106,6 +107,7 @@ impl Worker {
                     has_notice: false,
                     segment: FileId(0),
                     stored_round: u64::MAX,
+                    owner: OwnerId::NONE,
                     replica_count: 0,
                     entries: Vec::new(),
                 });
@@ -266,7 +268,7 @@ impl Worker {
         let dropped = self.packing.drop_outputs(cause, is_selected);
         dropped.into_iter().for_each(|outcome| self.results.add(outcome));
         self.storing.abandon(|kind| match kind {
-            SegmentKind::Outputs { replica_count } => !self.packing.is_storing(replica_count),
+            SegmentKind::Outputs(lane) => !self.packing.is_storing(lane),
             SegmentKind::Accounting => false,
         });
     }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use node::logic::network::NetworkEffect;
+use proto::access::OwnerId;
 use proto::description::Runtime;
 use proto::ids::{FileId, JobId};
 use proto::messages::task::{AttemptRange, TaskFree};
@@ -111,6 +112,7 @@ impl Worker {
             has_notice: end.has_notice,
             segment: FileId(0),
             stored_round: end.stored_round,
+            owner: started.spec.owner,
             replica_count: description.output_replicas(),
             entries: if is_internal { Vec::new() } else { vec![entry] },
         };
@@ -191,6 +193,7 @@ impl Worker {
             has_notice: false,
             segment: FileId(0),
             stored_round: u64::MAX,
+            owner: OwnerId::NONE,
             replica_count: 0,
             entries: Vec::new(),
         });

@@ -5,6 +5,7 @@
 
 use node::logic::explanations::TaskReason;
 use node::logic::ranges::range_of;
+use proto::access::OwnerId;
 use proto::ids::{JobId, TaskIndex};
 use proto::status::{Reason, TaskState};
 
@@ -109,7 +110,7 @@ impl Worker {
             add(Reason::Storage, id.task.0..id.task.0 + 1, id.attempt, wait.reason.clone());
         }
         for outcome in self.packing.unstored().filter(|outcome| outcome.job == job) {
-            let own_kind = SegmentKind::Outputs { replica_count: outcome.replica_count };
+            let own_kind = SegmentKind::Outputs(outcome.lane());
             if let Some(why) = self.storing.trouble_of(|kind| kind == own_kind) {
                 add(Reason::Storage, outcome.tasks.clone(), outcome.attempt, why.to_owned());
             }
@@ -129,6 +130,16 @@ impl Worker {
             why.subject = self.setting.node;
         }
         reasons
+    }
+
+    /// Returns the owner of a job with a task that waits, runs or stores its outputs here.
+    #[must_use]
+    pub fn owner_of(&self, job: JobId) -> Option<OwnerId> {
+        let started = self.held.slots().map(|(_, started)| &started.spec);
+        let specs = started.chain(self.held.waiting().map(|range| &range.spec));
+        let ended = self.packing.outcomes().map(|outcome| (outcome.job, outcome.owner));
+        let mut all = specs.map(|spec| (spec.job, spec.owner)).chain(ended);
+        all.find(|(other, _)| *other == job).map(|(_, owner)| owner)
     }
 
     /// Returns the reason why results are not delivered yet.

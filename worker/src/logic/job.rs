@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use proto::access::{OwnerId, Reader};
 use proto::description::{FullDescription, Input, JobDescription, NotADescription, Options};
 use proto::ids::{FileId, JobId};
 use proto::messages::task::WorkerRequest;
@@ -12,6 +13,8 @@ use proto::wire::{WireUuid, items_of};
 #[derive(Clone, Debug, PartialEq)]
 pub struct JobSpec {
     pub job: JobId,
+    /// The ID of the description's owner.
+    pub owner: OwnerId,
     /// The number of tasks in the job.
     pub task_count: u64,
     /// The script or executable, if the dispatch carried one.
@@ -26,6 +29,8 @@ pub struct JobSpec {
     pub may_hand_back: bool,
     /// True if an earlier attempt of the dispatched tasks may still run in place.
     pub may_overlap: bool,
+    /// True if the tasks must be kept apart from those of other people.
+    pub separates_people: bool,
 }
 
 /// The reason why a dispatch cannot be executed.
@@ -56,6 +61,11 @@ impl JobSpec {
     #[must_use]
     pub fn runs_in_batches(&self) -> bool {
         self.options.batch_size > 0
+    }
+
+    /// Returns whose jobs the tasks may read. The worker's own key reads everything.
+    pub(crate) fn reader(&self) -> Reader {
+        if self.separates_people { Reader::Person(self.owner) } else { Reader::All }
     }
 
     /// Returns the inputs that tasks see in `$REMUDA_INPUTS`.
@@ -96,6 +106,8 @@ impl JobSpec {
             options,
             may_hand_back: request.may_hand_back == 1,
             may_overlap: request.may_overlap == 1,
+            separates_people: request.separates_people == 1,
+            owner: OwnerId::of(&full.description.owner),
             description: JobDescription { memory_bytes, ..full.description },
         }))
     }

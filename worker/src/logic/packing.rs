@@ -5,8 +5,8 @@
 //! is durable. Only then is it reported, with the segment's UUID (invariant 7). A lone task must
 //! not wait for a timer, and many short tasks must not get a segment each, so:
 //!
-//! - One segment is stored at a time. Tasks that end in the meantime go into the next one. Each number of
-//!   replicas has a queue of its own, because storage may take two replicas while a third node is away.
+//! - One segment is stored at a time. Tasks that end in the meantime go into the next one. Each [`Lane`]
+//!   has a queue of its own.
 //! - An idle worker builds a segment immediately. For a job with many tasks it waits a moment,
 //!   because more may be on the way.
 //! - A client waits for the result of a call, so a call waits only a tenth of the time that its job
@@ -31,7 +31,7 @@ use proto::segment::{
 use proto::status::{BlockKind, Cause, OutputKind, TaskState};
 use proto::time::{Duration, Instant};
 
-use super::results::{AttemptId, Outcome};
+use super::results::{AttemptId, Lane, Outcome};
 use super::storing::NewSegment;
 
 /// The interval between the segments of a busy worker. It keeps the number of segments low even if
@@ -127,8 +127,8 @@ pub(crate) fn add_reason(outputs: &mut Vec<Output>, reason: &str) {
 pub struct OutputPacker {
     /// The tasks whose large outputs are not durable yet, by their upload. No segment may name those.
     uploading: BTreeMap<u64, Written>,
-    /// The others, by their number of replicas.
-    queues: BTreeMap<u8, Queue>,
+    /// The others.
+    queues: BTreeMap<Lane, Queue>,
     is_urgent: bool,
     /// The time until which a master has asked for no report.
     paused_until: Instant,
@@ -157,7 +157,7 @@ impl OutputPacker {
             self.uploading.insert(upload, written);
             return;
         }
-        self.queues.entry(written.outcome.replica_count).or_default().add(written);
+        self.queues.entry(written.outcome.lane()).or_default().add(written);
     }
 
     pub fn awaited_uploads(&self) -> impl Iterator<Item = u64> {
@@ -202,6 +202,11 @@ impl OutputPacker {
         })
     }
 
+    /// Returns the outcomes of all tasks whose outputs are not durable yet.
+    pub(super) fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
+        self.uploading.values().map(|written| &written.outcome).chain(self.unstored())
+    }
+
     /// Stops waiting for the uploads of the selected tasks. Their attempts are lost, and keep the outputs
     /// that are packed.
     pub(super) fn drop_uploads(&mut self, is_selected: impl Fn(&Outcome) -> bool) {
@@ -224,10 +229,10 @@ impl OutputPacker {
         dropped.map(|outcome| lost(outcome, cause)).collect()
     }
 
-    /// Returns true while a segment with this number of replicas is being stored.
+    /// Returns true while a segment of this lane is being stored.
     #[must_use]
-    pub fn is_storing(&self, replica_count: u8) -> bool {
-        self.queues.get(&replica_count).is_some_and(|queue| !queue.storing.is_empty())
+    pub fn is_storing(&self, lane: Lane) -> bool {
+        self.queues.get(&lane).is_some_and(|queue| !queue.storing.is_empty())
     }
 
     /// Stops waiting for more tasks from now on, because the worker is shutting down.
@@ -269,31 +274,32 @@ impl OutputPacker {
         now: Instant,
         idle_since: Option<Instant>,
     ) -> Option<NewSegment> {
+        // Otherwise each event would visit a queue for everybody who ever had a task here.
+        self.queues.retain(|_, queue| queue.is_in_use(now) || now < self.paused_until);
         let is_time = |queue: &Queue| {
             self.is_urgent
                 || queue.waiting_bytes >= ENOUGH
                 || self.due(queue, idle_since).is_none_or(|due| now >= due)
         };
-        let (&replica_count, _) =
+        let (&lane, _) =
             self.queues.iter().find(|(_, queue)| queue.has_next() && is_time(queue))?;
-        Some(self.queues.get_mut(&replica_count)?.make_segment(now, replica_count))
+        Some(self.queues.get_mut(&lane)?.make_segment(now, lane))
     }
 
     /// Records that the segment is durable with this stamp. Returns the outcomes to report, ordered
     /// by job and task.
-    pub fn stored(&mut self, replica_count: u8, stamp: u64) -> Vec<Outcome> {
-        let mut outcomes =
-            std::mem::take(&mut self.queues.entry(replica_count).or_default().storing);
+    pub fn stored(&mut self, lane: Lane, stamp: u64) -> Vec<Outcome> {
+        let mut outcomes = std::mem::take(&mut self.queues.entry(lane).or_default().storing);
         for outcome in &mut outcomes {
             outcome.stored_round = outcome.stored_round.min(stamp);
         }
         outcomes
     }
 
-    /// Returns true if the last segment with this number of replicas holds the result of a call.
+    /// Returns true if the last segment of this lane holds the result of a call.
     #[must_use]
-    pub fn has_stored_call(&self, replica_count: u8) -> bool {
-        self.queues.get(&replica_count).is_some_and(|queue| queue.has_stored_call)
+    pub fn has_stored_call(&self, lane: Lane) -> bool {
+        self.queues.get(&lane).is_some_and(|queue| queue.has_stored_call)
     }
 
     /// Returns the time when the next segment is due, or `None` if it is due immediately.
@@ -328,6 +334,12 @@ impl Queue {
         self.waiting.push_back(written);
     }
 
+    /// Returns false once a new queue would do the same as this one.
+    fn is_in_use(&self, now: Instant) -> bool {
+        let is_recent = self.made_at.is_some_and(|made_at| now < made_at + INTERVAL);
+        is_recent || !self.waiting.is_empty() || !self.storing.is_empty()
+    }
+
     fn has_next(&self) -> bool {
         self.storing.is_empty() && !self.waiting.is_empty()
     }
@@ -341,7 +353,7 @@ impl Queue {
         self.storing.drain(..count).chain(dropped.into_iter().map(|it| it.outcome)).collect()
     }
 
-    fn make_segment(&mut self, now: Instant, replica_count: u8) -> NewSegment {
+    fn make_segment(&mut self, now: Instant, lane: Lane) -> NewSegment {
         self.made_at = Some(now);
         let mut jobs: BTreeMap<JobId, BTreeMap<u64, Written>> = BTreeMap::new();
         let mut space = SEGMENT_BYTES - MAGIC.len() - TAIL_BYTES;
@@ -386,7 +398,7 @@ impl Queue {
         for outcome in &mut self.storing {
             outcome.segment = file;
         }
-        NewSegment { file, content, replica_count }
+        NewSegment { file, content, lane }
     }
 
     fn check_invariants(&self) {
@@ -405,10 +417,15 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
+    use proto::access::OwnerId;
     use proto::ids::TaskIndex;
     use proto::segment::{OutputContent, Segment};
 
     use super::*;
+
+    fn lane(replica_count: u8) -> Lane {
+        Lane { owner: OwnerId::NONE, replica_count }
+    }
 
     fn written(job: u128, task: u64, attempt: u64, length: usize) -> Written {
         let content = OutputContent::Packed(vec![task as u8; length]);
@@ -426,6 +443,7 @@ mod tests {
             has_notice: false,
             segment: FileId(0),
             stored_round: u64::MAX,
+            owner: OwnerId::NONE,
             replica_count: 0,
             entries: vec![entry],
         };
@@ -461,7 +479,7 @@ mod tests {
         assert_eq!(tasks(&segment), [(1, 0, 20)]);
         packing.add(written(1, 1, 1, 20));
         assert_eq!(packing.next_segment(now + INTERVAL, Some(now)), None, "one at a time");
-        assert_eq!(packing.stored(0, 1)[0].segment, segment.file);
+        assert_eq!(packing.stored(lane(0), 1)[0].segment, segment.file);
         assert_eq!(packing.next_segment(now, None), None);
         let due = packing.next_deadline(None).unwrap();
         assert_eq!(due, now + INTERVAL);
@@ -477,7 +495,7 @@ mod tests {
         let segment = packing.next_segment(now, None).unwrap();
         assert_eq!(tasks(&segment), [(1, 1, 20), (1, 2, ENOUGH)]);
         packing.check_invariants();
-        assert_eq!((packing.bytes(), packing.stored(0, 1).len()), (0, 2));
+        assert_eq!((packing.bytes(), packing.stored(lane(0), 1).len()), (0, 2));
         assert!(packing.is_empty());
     }
 
@@ -488,7 +506,7 @@ mod tests {
         let now = Instant(5);
         let soon = Instant(5) + Duration::from_millis(7);
         assert!(packing.next_segment(now, Some(now)).is_some(), "the first one waits for nothing");
-        packing.stored(0, 1);
+        packing.stored(lane(0), 1);
         packing.add(of_many(1));
         assert_eq!(packing.next_segment(soon, Some(soon)), None, "more may be on the way");
         assert_eq!(packing.next_deadline(Some(soon)), Some(soon + IDLE_DELAY));
@@ -505,7 +523,7 @@ mod tests {
         let mut seen = Vec::new();
         while let Some(segment) = packing.next_segment(Instant(5), Some(Instant(5))) {
             assert!(segment.content.len() <= SEGMENT_BYTES);
-            let reported = packing.stored(0, 1);
+            let reported = packing.stored(lane(0), 1);
             let named = reported.iter().map(|it| (it.job.0, it.tasks.start, length));
             assert!(named.eq(tasks(&segment)), "outcomes of a segment are those of its entries");
             assert!(reported.iter().all(|outcome| outcome.segment == segment.file));
@@ -525,13 +543,13 @@ mod tests {
         let mut packing = packing([uploading(7), uploading(8), written(1, 9, 1, 5)]);
         let next = |it: &mut OutputPacker| it.next_segment(Instant(5), Some(Instant(5)));
         assert_eq!(tasks(&next(&mut packing).unwrap()), [(1, 9, 5)]);
-        packing.stored(0, 1);
+        packing.stored(lane(0), 1);
         assert!(next(&mut packing).is_none() && !packing.is_empty());
         let lost = packing.uploaded(7, None, Vec::new()).unwrap();
         assert_eq!((lost.tasks, lost.state), (7..8, TaskState::Lost));
         assert!(packing.uploaded(8, Some(3), Vec::new()).is_none());
         assert_eq!(tasks(&next(&mut packing).unwrap()), [(1, 8, 5)]);
-        assert_eq!(packing.stored(0, 4)[0].stored_round, 3);
+        assert_eq!(packing.stored(lane(0), 4)[0].stored_round, 3);
         assert!(packing.is_empty());
     }
 
@@ -541,12 +559,12 @@ mod tests {
         of_three.outcome.replica_count = 3;
         let mut packing = packing([of_three]);
         let next = |it: &mut OutputPacker| it.next_segment(Instant(5), Some(Instant(5))).unwrap();
-        assert_eq!(next(&mut packing).replica_count, 3);
+        assert_eq!(next(&mut packing).lane.replica_count, 3);
         packing.add(written(2, 0, 1, 5));
         let segment = next(&mut packing);
-        assert_eq!((segment.replica_count, tasks(&segment)), (0, vec![(2, 0, 5)]));
-        assert_eq!(packing.stored(0, 1)[0].job, JobId(2));
-        assert!(packing.is_storing(3));
+        assert_eq!((segment.lane.replica_count, tasks(&segment)), (0, vec![(2, 0, 5)]));
+        assert_eq!(packing.stored(lane(0), 1)[0].job, JobId(2));
+        assert!(packing.is_storing(lane(3)));
     }
 
     #[test]
@@ -560,10 +578,27 @@ mod tests {
             }
             let now = Instant(round * INTERVAL.0);
             for replica_count in [0, 3] {
-                assert_eq!(packing.next_segment(now, None).unwrap().replica_count, replica_count);
-                packing.stored(replica_count, 1);
+                assert_eq!(
+                    packing.next_segment(now, None).unwrap().lane.replica_count,
+                    replica_count
+                );
+                packing.stored(lane(replica_count), 1);
             }
         }
+    }
+
+    #[test]
+    fn no_segment_has_the_outputs_of_two_owners() {
+        let of = |owner, job, task| {
+            let mut one = written(job, task, 1, 5);
+            one.outcome.owner = OwnerId::of(owner);
+            one
+        };
+        let mut packing = packing([of("anna", 1, 0), of("bob", 2, 0), of("anna", 3, 0)]);
+        let segments = std::iter::from_fn(|| packing.next_segment(Instant(5), None));
+        let mut found = Vec::from_iter(segments.map(|segment| tasks(&segment)));
+        found.sort_unstable();
+        assert_eq!(found, [vec![(1, 0, 5), (3, 0, 5)], vec![(2, 0, 5)]]);
     }
 
     #[test]
@@ -572,9 +607,9 @@ mod tests {
         packing.add(written(1, 9, 2, 5));
         let segment = packing.next_segment(Instant(5), Some(Instant(5))).unwrap();
         assert_eq!(tasks(&segment), [(1, 7, 5), (1, 8, 5)]);
-        assert_eq!(packing.stored(0, 1).len(), 2);
+        assert_eq!(packing.stored(lane(0), 1).len(), 2);
         let segment = packing.next_segment(Instant(5), Some(Instant(5))).unwrap();
         assert_eq!(tasks(&segment), [(1, 7, 5), (1, 9, 5)]);
-        assert!(packing.stored(0, 1).iter().all(|outcome| outcome.attempt == 2));
+        assert!(packing.stored(lane(0), 1).iter().all(|outcome| outcome.attempt == 2));
     }
 }

@@ -223,6 +223,7 @@ impl Worker {
         if !matches!(outcome.state, TaskState::Done | TaskState::Failed) {
             return;
         }
+        let lane = outcome.lane();
         let mut entries = outcome.entries;
         if accepted.first() != Some(&outcome.tasks) {
             let mut pieces = accepted.iter().peekable();
@@ -231,7 +232,7 @@ impl Worker {
                 pieces.peek().is_some_and(|piece| piece.contains(&{ entry.task_index }))
             });
         }
-        self.accounting.add(now, outcome.job, outcome.replica_count, entries);
+        self.accounting.add(now, outcome.job, lane, entries);
     }
 
     /// Handles the timers for registration, unanswered frames and the master link.
@@ -276,18 +277,14 @@ impl Worker {
                         let segment = self.accounting.stored(stamp);
                         segment.into_iter().for_each(|segment| self.results.add_segment(segment));
                     }
-                    UploadResult::Durable(
-                        SegmentKind::Outputs { replica_count },
-                        stamp,
-                        segment,
-                    ) => {
-                        if self.packing.has_stored_call(replica_count) {
+                    UploadResult::Durable(SegmentKind::Outputs(lane), stamp, segment) => {
+                        if self.packing.has_stored_call(lane) {
                             // Segments of calls are already rate-limited, so their report need not
                             // wait.
                             self.last_frame = None;
                             self.send_copy(&segment.content, network);
                         }
-                        let outcomes = self.packing.stored(replica_count, stamp);
+                        let outcomes = self.packing.stored(lane, stamp);
                         outcomes.into_iter().for_each(|outcome| self.results.add(outcome));
                     }
                     UploadResult::Failed(why) => effects.push(Effect::Warn(format!(
@@ -295,8 +292,7 @@ impl Worker {
                     ))),
                 }
             } else if let Some(segment) = self.packing.next_segment(now, self.idle_since) {
-                let kind = SegmentKind::Outputs { replica_count: segment.replica_count };
-                self.storing.store(now, kind, segment, network);
+                self.storing.store(now, SegmentKind::Outputs(segment.lane), segment, network);
             } else if let Some(segment) = self.accounting.next_segment(now) {
                 self.storing.store(now, SegmentKind::Accounting, segment, network);
             } else {

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use proto::access::OwnerId;
 use proto::ids::{FileId, Incarnation, JobId, RequestId, TaskIndex};
 use proto::messages::task::{AttemptRange, WorkerSegment, WorkerStatus};
 use proto::record::{Envelope, encode};
@@ -35,6 +36,7 @@ pub struct AttemptId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     pub job: JobId,
+    pub owner: OwnerId,
     pub tasks: Range<u64>,
     /// The attempt that ran.
     pub attempt: u64,
@@ -57,7 +59,20 @@ pub struct Outcome {
     pub entries: Vec<AccountingEntry>,
 }
 
+/// What the tasks in one segment have in common.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Lane {
+    /// Whoever has the address of a segment reads all of it.
+    pub owner: OwnerId,
+    /// Storage may take two replicas while a third node is away.
+    pub replica_count: u8,
+}
+
 impl Outcome {
+    pub(super) fn lane(&self) -> Lane {
+        Lane { owner: self.owner, replica_count: self.replica_count }
+    }
+
     /// Returns the attempt of the first task.
     pub(super) fn first_attempt(&self) -> AttemptId {
         AttemptId { job: self.job, task: TaskIndex(self.tasks.start), attempt: self.attempt }
@@ -283,6 +298,7 @@ mod tests {
             has_notice: false,
             segment: FileId(0),
             stored_round: u64::MAX,
+            owner: OwnerId::NONE,
             replica_count: 0,
         }
     }

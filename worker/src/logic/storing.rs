@@ -15,6 +15,7 @@ use proto::time::{Duration, Instant};
 
 use super::balancers::LINKS_END;
 use super::patience::Wait;
+use super::results::Lane;
 
 /// The links to storage nodes, one for each possible member of a ring.
 const LINKS: std::ops::Range<u32> = LINKS_END..LINKS_END + proto::limits::RING_MEMBERS as u32;
@@ -31,8 +32,8 @@ pub struct NewSegment {
     /// The UUID, computed from the content.
     pub file: FileId,
     pub content: Vec<u8>,
-    /// The highest number of replicas that one of its jobs needs; 0 for the cluster's default.
-    pub replica_count: u8,
+    /// Its owner, and the highest number of replicas that one of its jobs needs.
+    pub lane: Lane,
 }
 
 /// The kind of a segment. One of each kind can be in flight, so that outcomes never wait for less
@@ -42,7 +43,7 @@ pub(super) enum SegmentKind {
     /// The accounting of tasks without outputs.
     Accounting,
     /// The outputs of tasks, with their accounting.
-    Outputs { replica_count: u8 },
+    Outputs(Lane),
 }
 
 /// A segment that is not durable yet.
@@ -120,8 +121,10 @@ impl SegmentUploads {
                 kind: BlockKind::Content,
                 length: pending.segment.content.len() as u64,
             };
-            let terms =
-                PutTerms { replica_count: pending.segment.replica_count, is_only_found: false };
+            let terms = PutTerms {
+                replica_count: pending.segment.lane.replica_count,
+                is_only_found: false,
+            };
             match self.transfer.put(now, vec![source], terms, network) {
                 Ok(put) => pending.put = Some(put),
                 Err(_) => pending.again_at = now + RETRY_DELAY,

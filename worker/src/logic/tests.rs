@@ -427,6 +427,8 @@ fn a_worker_holds_no_more_ranges_than_a_heartbeat_lists() {
     let spec = Arc::new(JobSpec {
         may_hand_back: false,
         may_overlap: false,
+        separates_people: false,
+        owner: Default::default(),
         options: Default::default(),
         job: JobId(5),
         task_count: 1,

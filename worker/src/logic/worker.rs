@@ -77,6 +77,8 @@ pub struct WorkerParams {
     pub tenure: Tenure,
     /// True if the worker takes only the masters' own jobs.
     pub is_for_upkeep: bool,
+    /// True if the tasks of one person cannot read those of another, or the worker's key.
+    pub can_separate_people: bool,
 }
 
 /// The result of one execution of a task.
@@ -761,6 +763,7 @@ impl Worker {
             memory_bytes: self.setting.memory_bytes,
             loans: self.capacity.loans(),
             is_for_upkeep: self.setting.is_for_upkeep,
+            can_separate_people: self.setting.can_separate_people,
             resources: self.capacity.amounts(),
             machine: self.setting.machine,
             refusing,

@@ -64,6 +64,7 @@ pub(super) fn execute(
     let ending = wake.map_err(RunError::from).and_then(|wake| {
         let environment = Environment::of(
             task,
+            context.spawner.user(),
             calls,
             context.admit(task.spec, cancel)?,
             Wish::of(task.spec, &task.spec.options.start)?,

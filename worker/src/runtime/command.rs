@@ -294,6 +294,7 @@ impl CommandRuntime {
             self.context.admit(task.spec, cancel).map(|secrets| folder.secrets = secrets);
         let listed = self.context.running.begin(RunningTask {
             job: task.spec.job,
+            owner: task.spec.owner,
             task: task.index,
             attempt: task.attempt,
             has_checkpoints: task.spec.options.checkpoint.is_some(),

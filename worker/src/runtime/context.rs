@@ -31,10 +31,12 @@ use super::process::startup::Startup;
 use super::task::{Ending, Task};
 use crate::disk_space::LastCensus;
 use crate::inputs::Inputs;
+use crate::inputs::other_jobs::ReadJobs;
 use crate::logic::job::JobSpec;
 use crate::running::Running;
 use crate::secrets::Secrets;
-use crate::spawn::{Spawner, TaskUser};
+use crate::spawn::Spawner;
+use crate::spawn::people::{Identity, People};
 
 /// The least time between two reports of a job's trouble. Each is an entry in the masters' log.
 const TROUBLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -62,6 +64,7 @@ pub struct RuntimeContext {
     pub(crate) uploads: Uploads,
     pub(crate) storage: Arc<StorageView>,
     pub(crate) contact: Arc<Contact>,
+    pub(super) read_jobs: Arc<ReadJobs>,
     pub(super) census: Arc<LastCensus>,
     pub(super) warned_jobs: WarnedJobs,
     pub(crate) spare_copies: Arc<SpareCopies>,
@@ -75,8 +78,9 @@ pub struct RuntimeContext {
     pub worker: (NodeId, Incarnation),
     /// The time at which the worker stops by itself.
     pub(crate) leaves_at: Option<Instant>,
-    /// True if tasks run as the system users of their owners.
-    pub runs_as_owners: bool,
+    pub(crate) people: People,
+    /// True if tasks run as their owner's system user, who has a home.
+    pub(super) is_system_user: bool,
     /// The worker's environment variables that tasks get in addition to the usual ones.
     pub inherited: Vec<(OsString, OsString)>,
     /// The further variables for the tasks of transfers.
@@ -113,7 +117,8 @@ impl RuntimeContext {
             program_copy: None,
             account: crate::spawn::account::variables(spawner.user().map(|user| user.uid)),
             leaves_at: None,
-            runs_as_owners: false,
+            people: People::default(),
+            is_system_user: false,
             inherited: Vec::new(),
             for_transfers: Vec::new(),
             secrets: SecretCache::default(),
@@ -121,6 +126,7 @@ impl RuntimeContext {
             last_unfit: Arc::default(),
             told: Arc::default(),
             contact: Arc::default(),
+            read_jobs: Arc::default(),
             census: Arc::default(),
             spare_copies: Arc::new(SpareCopies::new(clock, client.clone(), spawner.folder())),
             warned_jobs: WarnedJobs::default(),
@@ -197,26 +203,33 @@ impl RuntimeContext {
         self.for_transfers = passed.chain(settings).collect();
     }
 
-    /// Returns the context for the tasks of a system user, or of the default user if it is empty.
-    pub(super) fn for_user(&self, name: &str) -> RuntimeContext {
-        let admit = || {
-            let (user, groups) = TaskUser::of_owner(name)?;
-            self.spawner.admit(user).map_err(|error| {
-                format!(
-                    "cannot put {name:?} into the access list of the worker's data folder: {error}"
-                )
-            })?;
-            Ok::<_, String>((user, groups))
-        };
-        let person = (!name.is_empty()).then(admit).transpose();
+    /// Returns the context for the tasks of one user.
+    pub(super) fn for_user(&self, identity: &Identity) -> RuntimeContext {
+        let person = identity.user().and_then(|person| {
+            let admitted = person.iter().try_for_each(|(user, _)| self.spawner.admit(*user));
+            admitted.map(|()| person).map_err(|error| {
+                format!("cannot add a user to the access list of the worker's data folder: {error}")
+            })
+        });
         let spawner = self.spawner.for_person(person.clone().unwrap_or_default());
-        let account = crate::spawn::account::variables(spawner.user().map(|user| user.uid));
-        RuntimeContext { account, spawner, user_fault: person.err(), ..self.clone() }
+        RuntimeContext {
+            account: crate::spawn::account::variables(spawner.user().map(|user| user.uid)),
+            inputs: self.inputs.for_user(spawner.user()),
+            spawner,
+            is_system_user: matches!(identity, Identity::SystemUser(_)),
+            user_fault: person.err(),
+            ..self.clone()
+        }
+    }
+
+    /// Fails if this worker cannot run the current owner's tasks as the right user.
+    pub(super) fn check_user(&self) -> Result<(), RunError> {
+        self.user_fault.clone().map_or(Ok(()), |text| Err(RunError::Unfit(text)))
     }
 
     /// Returns the secrets of a job. Fails if this worker cannot run it as the right user.
     pub(super) fn admit(&self, spec: &JobSpec, cancel: &Cancel) -> Result<Secrets, RunError> {
-        self.user_fault.clone().map_or(Ok(()), |text| Err(RunError::Unfit(text)))?;
+        self.check_user()?;
         self.secrets.of(spec, self.spawner.is_personal(), &self.client, self.clock.now(), cancel)
     }
 

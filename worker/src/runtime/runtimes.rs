@@ -19,15 +19,29 @@ use super::noop::NoopRuntime;
 use super::task::{RemainingTasks, Runtime, Task};
 use crate::inputs::Prepared;
 use crate::logic::TaskEnd;
+use crate::spawn::people::Identity;
+
+/// The most other users whose runtimes a slot keeps.
+const PARKED_USERS: usize = 8;
+
+/// What a slot has set up for a user.
+#[derive(Debug)]
+struct Parked {
+    identity: Identity,
+    context: RuntimeContext,
+    command: CommandRuntime,
+}
 
 /// The runtimes of one slot.
 #[derive(Debug)]
 pub struct Runtimes {
     pub(super) context: RuntimeContext,
     pub(super) wake: Wake,
-    /// The system user that `context` and `command` are set up for.
-    system_user: String,
+    /// The user that `context` and `command` are set up for.
+    identity: Identity,
     command: CommandRuntime,
+    /// Those of earlier users, the oldest first.
+    parked: Vec<Parked>,
     noop: NoopRuntime,
     pub(super) merge: MergeRuntime,
     pub(super) live_set: LiveSetRuntime,
@@ -59,8 +73,9 @@ impl Runtimes {
         Runtimes {
             context,
             wake: Wake::default(),
-            system_user: String::new(),
+            identity: Identity::Common,
             command,
+            parked: Vec::new(),
             noop: NoopRuntime::new(clock),
             merge,
             live_set,
@@ -77,6 +92,25 @@ impl Runtimes {
         }
     }
 
+    /// People take turns with each task, so their look-ups and spare folders are kept.
+    fn switch_to(&mut self, identity: Identity) {
+        let known = self.parked.iter().position(|it| it.identity == identity);
+        let mut other = known.map(|at| self.parked.remove(at)).unwrap_or_else(|| {
+            let context = self.context.for_user(&identity);
+            Parked { identity, command: CommandRuntime::new(context.clone()), context }
+        });
+        std::mem::swap(&mut self.identity, &mut other.identity);
+        std::mem::swap(&mut self.context, &mut other.context);
+        std::mem::swap(&mut self.command, &mut other.command);
+        // A user that was missing is looked up again.
+        if other.context.check_user().is_ok() {
+            self.parked.push(other);
+        }
+        if self.parked.len() > PARKED_USERS {
+            self.parked.remove(0);
+        }
+    }
+
     /// Executes a task and, for calls, some of the following tasks. Returns the result of the last.
     pub fn execute_next(
         &mut self,
@@ -85,16 +119,21 @@ impl Runtimes {
         cancel: &Cancel,
         following: &mut dyn RemainingTasks,
     ) -> TaskEnd {
-        let system_user = &task.spec.options.system_user;
-        if self.context.runs_as_owners && *system_user != self.system_user {
-            self.context = self.context.for_user(system_user);
-            self.command = CommandRuntime::new(self.context.clone());
-            self.system_user.clone_from(system_user);
+        let identity = self.context.people.identity_of(task.spec);
+        // A task without a process needs no user.
+        let has_process = matches!(
+            task.spec.description.runtime,
+            RuntimeKind::Command { .. } | RuntimeKind::Stored { .. } | RuntimeKind::Calls(_)
+        );
+        if has_process && identity != self.identity {
+            self.switch_to(identity);
         }
         // If the description is stored, only its file names the runtime.
         let is_stored = matches!(task.spec.description.runtime, RuntimeKind::Stored { .. });
         let prepare = || self.context.inputs.prepare(task.spec, cancel);
-        let prepared = is_stored.then(|| patiently(&self.context, cancel, prepare).ok()).flatten();
+        let prepared = (is_stored && self.context.check_user().is_ok())
+            .then(|| patiently(&self.context, cancel, prepare).ok())
+            .flatten();
         let spec = prepared.as_ref().and_then(Prepared::view).map_or(task.spec, |view| &view.spec);
         let RuntimeKind::Calls(calls) = &spec.description.runtime else {
             // A second handle would count as a second task that shares the inputs.

@@ -135,9 +135,7 @@ impl Setup {
         if let Some(start) = &options.mirrored
             && let Some(view) = view
         {
-            let RuntimeContext { spare_copies, runs_as_owners, .. } = context;
-            let mut mirror =
-                Mirror::provide(start, view, folder, spare_copies, *runs_as_owners, cancel)?;
+            let mut mirror = Mirror::provide(start, view, folder, &context.spare_copies, cancel)?;
             mirror.watch_listings(&places)?;
             stage.sources.mirror = Some(mirror);
         }

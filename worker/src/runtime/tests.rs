@@ -130,6 +130,8 @@ fn job(program: Program, arguments: &[&str]) -> JobSpec {
     JobSpec {
         may_hand_back: false,
         may_overlap: false,
+        separates_people: false,
+        owner: Default::default(),
         options: Default::default(),
         job: JobId(1),
         task_count: 1_000,

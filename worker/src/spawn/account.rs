@@ -2,8 +2,11 @@
 //!
 //! This uses the C library, because many sites keep their users outside `/etc/passwd`.
 
+use std::collections::BTreeMap;
 use std::ffi::{CStr, CString, OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
+
+use parking_lot::Mutex;
 
 /// The most groups of one user.
 const GROUPS: i32 = 1_024;
@@ -48,12 +51,17 @@ impl Account {
     }
 }
 
+/// The names that this process has given to user IDs, which the user database may lack.
+pub(super) static GIVEN_NAMES: Mutex<BTreeMap<u32, String>> = Mutex::new(BTreeMap::new());
+
 /// Returns `USER`, `LOGNAME`, `SHELL` and `HOME`, with defaults for an unknown user.
 pub(crate) fn variables(uid: Option<u32>) -> Vec<(&'static str, OsString)> {
     let uid = uid.unwrap_or(rustix::process::geteuid().as_raw());
-    let [name, shell, home] = Account::numbered(uid)
-        .map(|it| [it.name, it.shell, it.home])
-        .unwrap_or_else(|| [uid.to_string().into(), "".into(), "/".into()]);
+    let [name, shell, home] =
+        Account::numbered(uid).map(|it| [it.name, it.shell, it.home]).unwrap_or_else(|| {
+            let name = GIVEN_NAMES.lock().get(&uid).cloned().unwrap_or_else(|| uid.to_string());
+            [name.into(), "".into(), "/".into()]
+        });
     // Programs run commands through `$SHELL`, and the shell of a system user refuses to run any.
     let is_usable = !shell.is_empty()
         && ![&b"nologin"[..], b"false"].iter().any(|it| shell.as_bytes().ends_with(it));

@@ -1,6 +1,5 @@
-//! Closes a worker's data folder to all accounts but those of its tasks.
-//!
-//! The inputs and mounts below it are readable by all, because tasks of several users share them.
+//! Closes a worker's data folder to all accounts but those of its tasks, and each folder of a job or a
+//! task to all users but its own.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
@@ -25,14 +24,8 @@ impl Passage {
         let passage = Passage { data: data.to_owned(), users: Mutex::default() };
         let Some(user) = user else { return Ok(passage) };
         user.check_way_to(data)?;
-        match passage.admit(user) {
-            // Without access lists, the user's group is the narrowest way.
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                chown(data, None, Some(user.gid))?;
-                fs::set_permissions(data, Permissions::from_mode(0o710))?;
-            }
-            admitted => admitted?,
-        }
+        restrict_to(data, user)?;
+        passage.users.lock().insert(user.uid);
         Ok(passage)
     }
 
@@ -47,5 +40,17 @@ impl Passage {
         node::acl::admit_only(&self.data, &all)?;
         *users = all;
         Ok(())
+    }
+}
+
+/// Lets only `user` pass through a folder. It stays the worker's, so that the user cannot replace its entries.
+pub(crate) fn restrict_to(folder: &Path, user: TaskUser) -> io::Result<()> {
+    match node::acl::admit_only(folder, &[user.uid].into()) {
+        // Without access lists, all tasks have one user, and its group is the narrowest way.
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+            chown(folder, None, Some(user.gid))?;
+            fs::set_permissions(folder, Permissions::from_mode(0o710))
+        }
+        restricted => restricted,
     }
 }

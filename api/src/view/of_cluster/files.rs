@@ -30,6 +30,10 @@ pub struct Name {
     pub file: Uuid,
     /// The size of the file; for a folder, the size of its encoded listing.
     pub bytes: u64,
+    /// The person who has set it first; empty in an open cluster.
+    pub owner: String,
+    /// True if all members may read it.
+    pub shared: bool,
 }
 
 /// An entry of a stored folder, or an output of a task.
@@ -175,6 +179,8 @@ impl Cluster {
             kind: if it.pointer.is_tree { NameKind::Folder } else { NameKind::File },
             file: it.pointer.file.to_uuid(),
             bytes: it.pointer.length,
+            owner: it.owner,
+            shared: it.is_shared,
         });
         Ok((names.collect(), page.next))
     }

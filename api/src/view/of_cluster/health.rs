@@ -345,6 +345,13 @@ fn workers(survey: &Survey) -> TierHealth {
         }
         _ => workers.say(&format!("drained: {}", survey.roster.listed(drained))),
     }
+    if !survey.idled.is_empty() {
+        let idled = survey.roster.listed(survey.idled.clone());
+        workers.degrade(&format!(
+            "no tasks go to {idled}, which cannot keep people apart: {}",
+            proto::access::MIXING_REMEDIES
+        ));
+    }
     workers
 }
 

@@ -28,6 +28,8 @@ pub(crate) struct Survey {
     pub(crate) backups: Vec<LastBackup>,
     /// The nodes that this machine cannot reach, although the cluster hears from them.
     pub(crate) heard: BTreeSet<NodeId>,
+    /// The workers that take only upkeep, because they cannot keep people apart.
+    pub(crate) idled: Vec<NodeId>,
     statuses: BTreeMap<NodeId, Published>,
     /// The judgements of the leading master on storage nodes, and of primaries on workers.
     sick: BTreeMap<NodeId, String>,
@@ -63,6 +65,15 @@ impl Survey {
             let on_ring = survey.ring.as_ref().and_then(|it| it.node(*node));
             on_ring.is_some_and(ring::is_heard) || survey.sick.contains_key(node)
         }));
+        if cluster.client().credentials().is_some() {
+            let is_asked = |it: &&NodeState| it.status.is_some() || it.node.role == Role::Worker;
+            let asked =
+                Vec::from_iter(survey.nodes.iter().filter(is_asked).map(|it| it.node.clone()));
+            let mixing = cluster.client().mixing_workers_among(&asked)?;
+            if mixing.are_idle {
+                survey.idled = Vec::from_iter(mixing.workers);
+            }
+        }
         let is_listed = |node| heard.contains(&node) || !survey.roster.profile(node).is_temporary;
         survey.nodes.retain(|it| it.status.is_some() || is_listed(it.node.node));
         Ok(Survey { heard, ..survey })
@@ -89,6 +100,7 @@ impl Survey {
             losses: None,
             backups: Vec::new(),
             heard: BTreeSet::new(),
+            idled: Vec::new(),
             statuses,
             sick,
         }

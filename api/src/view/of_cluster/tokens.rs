@@ -36,6 +36,10 @@ pub struct Token {
 impl Cluster {
     /// Makes a token for a name, or for yourself if that is empty. Only a deputy can write.
     pub fn new_token(&self, name: &str, may_write: bool, lifetime: Duration) -> Result<Token> {
+        if may_write {
+            // The holder of such a token becomes a person.
+            crate::admin::privacy::refuse_idling_by_newcomer(self.client(), name)?;
+        }
         let key = KeyPair::generate().map_err(|error| Error::cannot("draw a key", &error))?;
         let role = if may_write { wire::KeyRole::Deputy } else { wire::KeyRole::Viewer };
         let token = AccessToken {

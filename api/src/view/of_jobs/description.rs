@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::WholeJob;
+use client::{Outline, WholeJob};
 use node::text::quoted;
 use proto::description::{
     ALL_CPUS, Array, CONDA_INPUT, IMAGE_INPUT, IN_START_FOLDER, InputSource, JobDescription,
@@ -31,6 +31,8 @@ const SHOWN: usize = 1_000;
 pub struct Description {
     /// The command, or the kind of work in words; cut after 1,000 characters.
     pub command: String,
+    /// True if the job is another person's. Only its resources and limits are given then.
+    pub is_private: bool,
     /// True if the tasks are calls of a Python function.
     pub is_python: bool,
     /// The CPUs of each task, unless it takes a whole worker.
@@ -69,8 +71,12 @@ impl Job {
     pub fn description(&self) -> Result<Description> {
         let client = self.client();
         let newest = self.whole()?.newest().id();
-        let full = client.describe_fully(newest)?.0;
+        let Outline { full, is_private, .. } = client.outline(newest)?;
         let options = full.options();
+        if is_private {
+            let outline = Description::of(&full.description, &options, &Labels::default());
+            return Ok(Description { command: "(private)".to_owned(), is_private, ..outline });
+        }
         let job = client.whole_description(full.description)?;
         Ok(Description::of(&job, &options, &client.labels(newest)?))
     }
@@ -81,7 +87,7 @@ impl Job {
         let mut parts = Vec::new();
         if whole.has_retries() {
             for part in whole.parts() {
-                let full = self.client().describe_fully(part.id())?.0;
+                let full = self.client().outline(part.id())?.full;
                 parts.push(Description::of(&full.description, &full.options(), &Labels::default()));
             }
         }
@@ -186,6 +192,7 @@ impl Description {
             image,
             conda,
             command: command_of(job, labels),
+            is_private: false,
             is_python: matches!(job.runtime, Runtime::Calls(_)),
             cpus: (job.cpu_milli != ALL_CPUS).then(|| f64::from(job.cpu_milli) / 1_000.0),
             memory_bytes: Some(job.memory_bytes).filter(|it| *it > 0),

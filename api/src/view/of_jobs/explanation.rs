@@ -102,8 +102,8 @@ impl Job {
         let whole = self.whole()?;
         let found = self.explain_parts(&whole, task)?;
         let roster = self.client().roster()?;
-        let followed = self.client().describe_fully(self.id)?.0.options().after_each;
-        let (newest, _) = self.client().describe_fully(whole.newest().id())?;
+        let followed = self.client().outline(self.id)?.full.options().after_each;
+        let newest = self.client().outline(whole.newest().id())?.full;
         let sentences = Sentences {
             needs_resources: !newest.description.resources.is_empty(),
             has_second_size: newest.options().second_memory_bytes > 0,

@@ -163,7 +163,7 @@ impl Job {
 
     /// Returns a function that gives the memory limit of each attempt in a part of the job.
     pub(crate) fn memory_limits(&self, part: JobId) -> Result<impl Fn(u64) -> Option<u64> + use<>> {
-        let full = self.client().describe_fully(part)?.0;
+        let full = self.client().outline(part)?.full;
         let options = full.options();
         let first = full.description.memory_bytes;
         Ok(move |attempt| Some(options.memory_bytes(first, attempt)).filter(|it| *it > 0))

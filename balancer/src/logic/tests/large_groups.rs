@@ -72,6 +72,6 @@ fn a_client_gets_one_line_of_status_for_each_worker_that_is_heard() {
     let (client, query) = (scene.client(1), HeardQuery { wants_statuses: 1, ..Default::default() });
     scene.receive_from_worker(&client, &encode(&query, &[bytes_of(&asked)]));
     let Some(NetworkEffect::Send { record, .. }) = scene.effects.last() else { panic!("no reply") };
-    let (_, [heard, statuses]) = Record::first(record).unwrap().open::<HeardList, 2>().unwrap();
+    let (_, [heard, statuses, _]) = Record::first(record).unwrap().open::<HeardList, 3>().unwrap();
     assert_eq!((heard.len(), statuses), (3 * 16, &b"{1}\n\n{3}"[..]));
 }

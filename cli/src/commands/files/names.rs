@@ -34,11 +34,16 @@ pub(crate) fn list(flags: &Ls) -> Result<(), Failure> {
 }
 
 fn names_table(names: Vec<Name>) -> String {
-    let mut table = Table::new(&["name", "kind", "bytes", "source"]);
+    let has_shared = names.iter().any(|it| it.shared);
+    let header = ["name", "kind", "bytes", "source", "shared by"];
+    let column_count = if has_shared { header.len() } else { header.len() - 1 };
+    let mut table = Table::new(&header[..column_count]);
     for it in names {
         // The size of a tree file is unrelated to the size of the folder's content.
         let bytes = if it.kind == NameKind::Folder { String::new() } else { it.bytes.to_string() };
-        table.row(vec![it.name, it.kind.to_string(), bytes, format!("file:{}", it.file)]);
+        let sharer = if it.shared { it.owner } else { String::new() };
+        let row = [it.name, it.kind.to_string(), bytes, format!("file:{}", it.file), sharer];
+        table.row(row[..column_count].to_vec());
     }
     table.render()
 }

@@ -44,6 +44,22 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
         return Err(Failure::usage("--move gives a whole name another name")
             .hint("remuda put name:OLD NEW --move"));
     }
+    if flags.shared && name.is_none() {
+        return Err(Failure::usage("--shared needs a name").hint("remuda put PATH NAME --shared"));
+    }
+    if let Some(name) = name
+        && flags.shared
+        && cluster(&flags.cluster_args)?
+            .client()
+            .owners()
+            .or_fail()?
+            .iter()
+            .any(|it| it.name == name)
+    {
+        return Err(Failure::usage(format!("{name} is a person, but --shared shares with all members"))
+            .hint("choose another name; or leave --shared out, and send them the address that `put` prints"));
+    }
+    let mut shares = flags.shared;
     let mut upload = match (flags.image, flags.conda) {
         (true, _) => Upload::image(path),
         (_, true) => Upload::conda(path),
@@ -66,6 +82,7 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
         let cluster = cluster(&flags.cluster_args)?;
         // Read first, so that a `put` to the old name in between is not removed.
         let old = moved.map(|old| cluster.client().name(old)).transpose().or_fail()?;
+        shares |= old.as_ref().is_some_and(|old| old.is_shared);
         let stored = cluster.keep(&outputs, name, replicas)?;
         let removed = old.map(|old| cluster.client().remove_unchanged(&old)).transpose().or_fail();
         removed.map_err(|failure| {
@@ -81,10 +98,19 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
             .upload(&upload, |so_far| bar.show(so_far))
             .map(|it| (it.file, it.notes))?
     };
+    let named = name.map(|name| cluster(&flags.cluster_args).map(|it| (name, it))).transpose()?;
+    if shares && let Some((name, cluster)) = &named {
+        cluster.share(name)?;
+    }
     output::print(&format!("{}\n", Source::file(file)))?;
     output::notes(Code::Upload, notes);
-    if let Some(name) = name {
-        output::notes(Code::Upload, cluster(&flags.cluster_args)?.replacement_note(name));
+    if let Some((name, cluster)) = named {
+        output::notes(Code::Upload, cluster.replacement_note(name));
+        if !flags.shared && cluster.client().name(name).is_ok_and(|it| it.is_shared) {
+            let text =
+                format!("name:{name} is still shared with all members; `remuda rm` ends that");
+            output::note(Code::Security, &text);
+        }
     } else {
         output::note(
             Code::UnnamedUpload,

@@ -1,5 +1,6 @@
 //! `remuda debug`: rebuilds a task on this machine.
 
+use proto::access::OwnerId;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -51,6 +52,8 @@ pub(crate) fn run(flags: &DebugTask) -> Result<(), Failure> {
         options,
         may_hand_back: false,
         may_overlap: false,
+        separates_people: false,
+        owner: OwnerId::NONE,
     };
     let rebuilding = Rebuilding {
         spec,

@@ -56,6 +56,7 @@ pub(crate) fn wait_for_outcome(
             Ok(notices) => notices
                 .coded()
                 .for_each(|(code, text)| output::note(code, &format!("{of_job}{text}"))),
+            Err(error) if error.is_private() => {}
             Err(error) => output::note(
                 Code::Incomplete,
                 &format!("{of_job}cannot read the workers' notices: {error}"),

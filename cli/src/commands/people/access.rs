@@ -82,7 +82,11 @@ pub(crate) fn set(flags: &SetPerson) -> Result<(), Failure> {
     };
     let parts =
         [flags.name.as_bytes(), flags.system_user.as_deref().unwrap_or_default().as_bytes()];
-    connect(&flags.cluster_args)?.ask(&set, &parts).or_fail().map(drop)
+    let client = connect(&flags.cluster_args)?;
+    if flags.admin == Some(false) {
+        admin::privacy::refuse_idling(&client, &flags.name)?;
+    }
+    client.ask(&set, &parts).or_fail().map(drop)
 }
 
 /// Runs `remuda access hand-over`.

@@ -15,7 +15,7 @@ use proto::time::Duration;
 use remuda::admin::keys::{self, DAY, accept, connect_as};
 use remuda::admin::masters;
 use remuda::flags::ClusterArgs;
-use terminal::connect::connect;
+use terminal::connect::{OrFail, connect};
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
@@ -53,7 +53,9 @@ pub(crate) fn invite(flags: &Invite) -> Result<(), Failure> {
         &format!("this command is a secret, and works for {}", span(lifetime)),
     );
     let file = client.credentials().and_then(|it| it.file.clone());
-    if role == KeyRole::Person && file.is_some_and(|it| tasks_can_read_a_master(&it)) {
+    let is_private = client.is_private().or_fail()?;
+    if role == KeyRole::Person && !is_private && file.is_some_and(|it| tasks_can_read_a_master(&it))
+    {
         output::note(
             Code::Security,
             "this person can become an admin: tasks run as the user of the masters, and can read \
@@ -63,8 +65,14 @@ pub(crate) fn invite(flags: &Invite) -> Result<(), Failure> {
     if tier.is_none() && client.secrets().is_ok_and(|it| !it.is_empty()) {
         output::note(
             Code::Security,
-            "among several people, jobs with secrets start only on personal workers, and on those with \
-             user = \"owner\"",
+            "among several people, jobs with secrets start only on personal workers, until you run \
+             `remuda secret trust-workers`",
+        );
+    }
+    if tier == Some(Role::Worker) && client.mixing_workers().or_fail()?.are_idle {
+        output::note(
+            Code::Security,
+            "run it as root: another user cannot keep people apart, and gets no tasks",
         );
     }
     if tier.is_some() {

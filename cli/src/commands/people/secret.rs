@@ -124,9 +124,9 @@ fn trust(flags: &TrustWorkers) -> Result<(), Failure> {
         }
         _ => (
             WorkerTrust::OwnUser,
-            "invited workers with user = \"owner\" now run tasks with secrets; revoke every invited \
-             worker that is not root, because its tasks can read its key, and with it all secrets \
-             in use",
+            "invited workers that give each person a user now run tasks with secrets; revoke every \
+             invited worker that is not root, because its tasks can read its key, and with it all \
+             secrets in use",
         ),
     };
     cluster(&flags.cluster_args)?.trust_workers(trust)?;

@@ -80,8 +80,7 @@ pub(crate) fn walk(
 ) -> Result<(Folder, Vec<Sentence>), ClientError> {
     let real = path.canonicalize().map_err(|it| ClientError::file("list", path, it))?;
     if holds_keys(&real) {
-        let why =
-            "it is the folder of a cluster, node or backup, and every member could read its keys";
+        let why = "it is the folder of a cluster, node or backup, whose keys must not be stored";
         return Err(ClientError::file("store", path, std::io::Error::other(why)));
     }
     if let Some(missing) = options.included.iter().find(|inside| !is_entry_of(&real, inside)) {

@@ -94,6 +94,7 @@ struct Unread {
 impl Client {
     /// Follows a task; see [`TaskFollow::next_event`].
     pub fn follow_task(&self, job: JobId, task: TaskIndex) -> Result<TaskFollow<'_>, ClientError> {
+        self.refuse_private(job)?;
         Ok(TaskFollow {
             workers: self.workers()?,
             job,

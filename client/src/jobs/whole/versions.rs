@@ -50,6 +50,12 @@ impl Client {
     }
 
     fn versions_of_first(&self, whole: &WholeJob) -> Result<Vec<u32>, ClientError> {
+        if whole.has_retries()
+            && self.credentials().is_some()
+            && self.outline(whole.id())?.is_private
+        {
+            return Ok(vec![1; whole.parts().len()]);
+        }
         let mut versions = Vec::new();
         let mut numbers = vec![1];
         for (position, part) in whole.parts().iter().enumerate().skip(1) {

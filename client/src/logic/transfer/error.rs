@@ -41,6 +41,12 @@ pub enum TransferError {
     TooMany,
 }
 
+/// Returns the beginning of an address. A worker puts the failures of its uploads into its status, which
+/// all members see, and a whole address would let them read the block.
+fn hinted(block: BlockId) -> String {
+    format!("{:.8}…", block.to_string())
+}
+
 impl fmt::Display for TransferError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -48,10 +54,14 @@ impl fmt::Display for TransferError {
                 write!(f, "no storage node has block {block}")
             }
             TransferError::Unavailable { block, why } => {
-                write!(f, "block {block} is unavailable at present: {why}")
+                write!(f, "block {} is unavailable at present: {why}", hinted(*block))
             }
             TransferError::DiskFull { block } => {
-                write!(f, "the disks of the storage nodes have no room for block {block}")
+                write!(
+                    f,
+                    "the disks of the storage nodes have no room for block {}",
+                    hinted(*block)
+                )
             }
             TransferError::Source { why } => write!(f, "the source cannot be read: {why}"),
             TransferError::SourceChanged { block } => {

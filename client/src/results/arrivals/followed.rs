@@ -76,6 +76,9 @@ impl Followed {
         news: &JobNews,
         [status, ranges]: [&[u8]; 2],
     ) -> Result<(), ClientError> {
+        if news.is_private == 1 {
+            return Err(ClientError::private(self.id()));
+        }
         self.known.position = news.position;
         ranges_of(ranges).for_each(|it| self.place(&it));
         // A job that the masters do not list has an empty status.

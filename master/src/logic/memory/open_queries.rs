@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use node::logic::network::Peer;
+use proto::access::PublicKey;
 use proto::ids::{JobId, LogIndex, RequestId};
 use proto::time::Instant;
 
@@ -18,6 +19,8 @@ pub(crate) struct PendingQuery {
     pub(crate) peer: Peer,
     pub(crate) request: RequestId,
     pub(crate) record: Vec<u8>,
+    /// The client's key; `None` in an open cluster.
+    pub(crate) key: Option<PublicKey>,
 }
 
 /// A peer and the sequence number of its query.

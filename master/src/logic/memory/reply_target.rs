@@ -2,7 +2,7 @@
 
 use consensus::Term;
 use node::logic::network::{Peer, Sender};
-use proto::access::PublicKey;
+use proto::access::{PublicKey, Reader};
 use proto::ids::{Epoch, Incarnation, JobId, NodeId, RequestId, StoreId};
 use proto::record::Record;
 use proto::time::Instant;
@@ -59,7 +59,7 @@ pub(crate) enum ExpectedReply {
     /// The activation of register shards that a storage node moved.
     Activation,
     /// The answer to this query, from a state that includes all previously acknowledged changes.
-    Answer(Vec<u8>),
+    Answer(Vec<u8>, Option<PublicKey>),
     /// The secrets of a job, or without one the names of the asker's own. An open cluster has no keys.
     Secrets(Option<JobId>, Option<PublicKey>),
     /// The admission of a new master.
@@ -71,7 +71,7 @@ pub(crate) enum ExpectedReply {
     /// The first piece of a backup.
     Backup,
     /// The first piece of the list of keepers.
-    Keepers { may_report: bool },
+    Keepers { reader: Reader, may_report: bool },
 }
 
 /// A balancer's request for a lease.

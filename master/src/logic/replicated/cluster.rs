@@ -63,7 +63,7 @@ use crate::logic::replicated::work::limited::Limited;
 use crate::logic::replicated::work::open_jobs::OpenJobs;
 use crate::logic::replicated::work::read_jobs::ReadJobs;
 use crate::logic::replicated::work::retention::{ENTRY_JOBS, REMEMBERED_JOBS, Retention};
-use crate::logic::replicated::work::reuses::Reuses;
+use crate::logic::replicated::work::reuses::{Reuse, Reuses};
 use crate::logic::replicated::work::stops::Stops;
 use crate::logic::replicated::work::submissions::{Submission, digest};
 
@@ -200,7 +200,9 @@ impl Cluster {
     /// Returns the state of a new closed cluster.
     #[must_use]
     pub fn founded_with(access: Access) -> Cluster {
-        Cluster { access, ..Cluster::founded() }
+        let mut cluster = Cluster { access, ..Cluster::founded() };
+        cluster.access.privacy = cluster.privacy();
+        cluster
     }
 
     /// Applies one entry.
@@ -219,7 +221,11 @@ impl Cluster {
         {
             self.losses.note_restart(index, log_time_us);
         }
+        let owner_count = self.open_jobs.owners().len();
         let output = self.carry_out(index, log_time_us, command);
+        if self.open_jobs.owners().len() < owner_count {
+            self.review_privacy(index);
+        }
         if self.follows(Rule::TracksLosses) && self.rings.has_dropped_any(ring.as_ref()) {
             self.losses.doubt(index, log_time_us);
         }
@@ -354,7 +360,12 @@ impl Cluster {
                 Output::Noted
             }
             Command::Upgrade { format } => {
+                let was_private = self.follows(Rule::KeepsPrivate);
                 self.format = self.format.max(format);
+                if !was_private && self.follows(Rule::KeepsPrivate) {
+                    self.unshare_all(index);
+                    self.review_privacy(index);
+                }
                 self.recheck_all_dependents(index, log_time_us);
                 Output::Noted
             }
@@ -409,6 +420,7 @@ impl Cluster {
             _ => self.apply_change(actor.cloned(), requester, change, index, log_time_us),
         };
         self.add_outcome(events, &reply, actor, log_time_us);
+        self.review_privacy(index);
         reply
     }
 
@@ -428,11 +440,11 @@ impl Cluster {
             ClientChange::Cancel { job } => self.cancel(job, index, log_time_us),
             ClientChange::Change { job, change } => self.change(job, change, index, log_time_us),
             ClientChange::Transaction { compares, writes, stored_round } => {
-                let names = writes.iter().filter(|it| it.key.starts_with(name::PREFIX));
-                let names = names.map(|it| it.key.clone()).collect();
+                let names = writes.iter().filter_map(|write| self.name_in(&write.key));
+                let names = names.map(<[u8]>::to_vec).collect();
                 let output = self.transact(&compares, writes, stored_round, index, log_time_us);
                 if matches!(output, Output::Transaction { is_applied: true, .. }) {
-                    self.own_names(actor.as_ref(), names);
+                    self.own_names(actor.as_ref(), names, index);
                 }
                 output
             }
@@ -551,7 +563,13 @@ impl Cluster {
         let index = entry.index;
         let log_time_us = entry.log_time_us;
         if let Some(job) = self.jobs.get(&id) {
-            return if job.submitted == digest(record) {
+            let actor = entry.actor.as_ref();
+            // An admin's retry belongs to the owner of its job.
+            let is_own = match job.retry_of {
+                Some(_) => self.may_read_job(self.reader(actor), id),
+                None => !self.is_of_another(actor.map(|actor| &*actor.name), id),
+            };
+            return if is_own && job.submitted == digest(record) {
                 Output::Accepted { job: id, index: job.index }
             } else {
                 Output::refused(
@@ -573,7 +591,12 @@ impl Cluster {
             Ok(submission) => submission,
             Err(refusal) => return refusal,
         };
-        let owner = entry.actor.as_ref().map(|actor| actor.name.as_str());
+        let owner = entry.actor.as_ref().map(|actor| self.owner_of_submission(actor, &submission));
+        let owner = match owner.transpose() {
+            Ok(owner) => owner,
+            Err(refusal) => return refusal,
+        };
+        let owner = owner.as_deref();
         if let Some(Err(refusal)) = owner.map(|owner| self.refuse_over_limit(owner)) {
             return refusal;
         }
@@ -613,6 +636,11 @@ impl Cluster {
         self.open_jobs.add(id, &job);
         self.jobs.insert(id, Arc::new(job));
         self.jobs_by_index.insert(index, id);
+        if let Some(admin) = entry.actor.as_ref().filter(|actor| Some(&*actor.name) != owner) {
+            // `last` means the retry for the admin too.
+            let submitted = Reuse { index, log_time_us, owner: admin.name.clone() };
+            self.reuses.all.insert((id, String::new()), submitted);
+        }
         self.add_dependencies(id, &options);
         self.review_expiry(id);
         self.limited.add(id, &options);
@@ -751,6 +779,7 @@ impl Cluster {
         let placed = self.jobs.len() - self.merges.task_count() - building;
         assert_eq!(placed, self.jobs_by_index.len(), "no place without a job");
         assert_eq!(self.open_jobs, self.count_open_jobs(), "the unfinished jobs of each owner");
+        assert_eq!(self.access.privacy, self.privacy(), "the privacy follows the state");
         self.check_grants();
         self.check_dependencies();
         self.check_merges();

@@ -36,6 +36,8 @@ pub(crate) enum Rule {
     AwaitsCancelledTasks,
     /// Removed names and forgotten jobs can be brought back.
     KeepsTrash,
+    /// Jobs and names are private, unless a name is shared.
+    KeepsPrivate,
 }
 
 impl Rule {
@@ -54,6 +56,7 @@ impl Rule {
             | Rule::KeepsAttemptFiles
             | Rule::AwaitsCancelledTasks
             | Rule::KeepsTrash => 5,
+            Rule::KeepsPrivate => 6,
         }
     }
 }

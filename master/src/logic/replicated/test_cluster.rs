@@ -1,5 +1,7 @@
 //! Test helpers: a cluster with one worker, and builders for submissions and reports.
 
+use proto::access::PublicKey;
+use proto::wire::{WireUuid, bytes_of};
 use std::ops::Range;
 
 use proto::description::{JobDescription, Noop, Runtime};
@@ -50,10 +52,23 @@ impl TestCluster {
 
     /// Applies a client's change under a new request number.
     pub(crate) fn change(&mut self, change: ClientChange) -> Output {
-        self.request += 1;
-        let request = RequestId(self.request);
-        let requester = RequestKey { client: NodeId(9), request, session_index: LogIndex(0) };
+        let requester = self.next_requester();
         self.apply(&Command::Client(requester, change))
+    }
+
+    /// Works like [`TestCluster::change`] in a closed cluster.
+    pub(crate) fn change_with(&mut self, key: PublicKey, change: ClientChange) -> Output {
+        let requester = self.next_requester();
+        self.apply(&Command::Keyed(key, requester, change))
+    }
+
+    fn next_requester(&mut self) -> RequestKey {
+        self.request += 1;
+        RequestKey {
+            client: NodeId(9),
+            request: RequestId(self.request),
+            session_index: LogIndex(0),
+        }
     }
 
     pub(crate) fn submit(&mut self, job: JobId, task_count: u64, stored_round: u64) -> Output {
@@ -82,6 +97,7 @@ pub(crate) fn job_record(
 ) -> Vec<u8> {
     let mut description = JobDescription::new(Runtime::Noop(Noop::default()));
     change(&mut description);
+    let files = vec![WireUuid::default(); description.inputs.len()];
     let description = description.encode().expect("a short description");
     let submit = JobSubmit {
         job_uuid: id.to_wire(),
@@ -89,7 +105,7 @@ pub(crate) fn job_record(
         program_kind: ProgramKind::Described.to_wire(),
         ..JobSubmit::default()
     };
-    encode(&submit, &[b"", b"", &description])
+    encode(&submit, &[b"", bytes_of(&files), &description])
 }
 
 /// Builds the report of tasks that wrote no output.

@@ -129,7 +129,8 @@ fn explain_unfinished(
     reasons.extend(ready.map(|it| TaskReason { number: it.first_task, ..it }));
     let later = if job.is_waiting { None } else { later };
     reasons.extend(later.map(|later| TaskReason { number: job.next_grant, ..later }));
-    reasons.extend(explain_attempts(job, asked));
+    let trouble = if around.may_read(cluster, id) { &*job.added.trouble } else { "" };
+    reasons.extend(explain_attempts(job, asked, trouble));
 }
 
 /// Returns a reason for each group that has unfinished tasks of the job but no active primary.
@@ -199,7 +200,7 @@ fn needs_of(job: &Job) -> Capacity {
 }
 
 /// Returns a reason for the tasks with earlier attempts, with details of the most attempted task.
-fn explain_attempts(job: &Job, asked: &Range<u64>) -> Option<TaskReason> {
+fn explain_attempts(job: &Job, asked: &Range<u64>, trouble: &str) -> Option<TaskReason> {
     let next = |(range, _): &(Range<u64>, _)| job.attempts.next_range(range.end..asked.end);
     let tried = std::iter::successors(job.attempts.next_range(asked.clone()), next);
     let tried: Vec<(Range<u64>, &Attempts)> = tried.take(ANSWER_STEPS).collect();
@@ -220,8 +221,8 @@ fn explain_attempts(job: &Job, asked: &Range<u64>) -> Option<TaskReason> {
         tried.iter().map(|it| length(&it.0)).sum(),
     );
     let mut text = text.join(", ");
-    if !most.lost.is_empty() && !job.added.trouble.is_empty() {
-        text += &format!("; a worker said: {}", job.added.trouble);
+    if !most.lost.is_empty() && !trouble.is_empty() {
+        text += &format!("; a worker said: {trouble}");
     }
     Some(TaskReason { number: u64::from(most.ended()), text, ..retried })
 }

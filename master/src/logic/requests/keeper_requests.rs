@@ -1,7 +1,7 @@
 //! Serves the list of keepers, piece by piece.
 
 use node::logic::network::{Peer, Sender};
-use proto::access::may_send;
+use proto::access::{Reader, may_send};
 use proto::ids::{LogIndex, RequestId};
 use proto::messages::loss::{KeeperPiece, KeeperQuery, LossReport};
 use proto::record::{Message, Record, RecordError, encode};
@@ -26,12 +26,19 @@ impl Master {
         let KeeperQuery { index, offset, .. } = record.read()?;
         let may_report =
             sender.permit.is_none_or(|it| may_send(it.role, sender.role, LossReport::TYPE));
+        let reader = match self.cluster().asker(sender.permit.map(|permit| permit.key)) {
+            Ok(asker) => asker.reader,
+            Err(refusal) => {
+                self.refuse(sender, record, &refusal, effects);
+                return Ok(());
+            }
+        };
         if index == 0 {
-            let wanted = ExpectedReply::Keepers { may_report };
+            let wanted = ExpectedReply::Keepers { reader, may_report };
             self.read(self.now, ReplyTarget::peer(sender, record, wanted), effects);
         } else {
             let asker = (sender.peer, record.request_id());
-            self.send_keepers(asker, (LogIndex(index), offset), may_report, effects);
+            self.send_keepers(asker, (LogIndex(index), reader), offset, may_report, effects);
         }
         Ok(())
     }
@@ -40,26 +47,30 @@ impl Master {
     pub(crate) fn begin_keepers(
         &mut self,
         asker: (Peer, RequestId),
+        reader: Reader,
         may_report: bool,
         effects: &mut Vec<Effect>,
     ) {
         let cluster = self.member.state();
-        let index = cluster.applied.max(LogIndex(1));
-        self.keeper_lists.entry(index).or_insert_with(|| (cluster.keepers().encode(), self.now));
-        if self.keeper_lists.len() > LISTS {
-            self.keeper_lists.pop_first();
+        let list = (cluster.applied.max(LogIndex(1)), reader);
+        if !self.keeper_lists.contains_key(&list) {
+            if self.keeper_lists.len() >= LISTS {
+                self.keeper_lists.pop_first();
+            }
+            self.keeper_lists.insert(list, (cluster.keepers_for(reader).encode(), self.now));
         }
-        self.send_keepers(asker, (index, 0), may_report, effects);
+        self.send_keepers(asker, list, 0, may_report, effects);
     }
 
     fn send_keepers(
         &mut self,
         (peer, request): (Peer, RequestId),
-        (index, offset): (LogIndex, u64),
+        (index, reader): (LogIndex, Reader),
+        offset: u64,
         may_report: bool,
         effects: &mut Vec<Effect>,
     ) {
-        let Some((list, until)) = self.keeper_lists.get_mut(&index) else {
+        let Some((list, until)) = self.keeper_lists.get_mut(&(index, reader)) else {
             let text = "the list that was begun is no longer kept: read it from its beginning";
             let refusal = Output::refused(ErrorCode::Lapsed, text);
             return self.send_refusal(peer, request, KeeperQuery::TYPE, &refusal, effects);

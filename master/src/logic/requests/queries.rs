@@ -4,22 +4,24 @@
 //! until it has caught up, so a client never sees the state of a job go back.
 
 mod demand;
+mod descriptions;
 mod history;
+mod keys;
 mod parts;
 mod summaries;
 mod watch;
 
+use proto::access::{PublicKey, Reader};
 use proto::ids::{JobId, LogIndex};
 use proto::messages::access::{AccessQuery, TokenQuery};
 use proto::messages::checkpoint::{CheckpointList, CheckpointQuery};
 use proto::messages::demand::DemandQuery;
 use proto::messages::history::{EventQuery, TotalsQuery};
 use proto::messages::job::{
-    AttemptQuery, AwaitedQuery, ExplainQuery, JobDescribe, JobDescribed, JobList, JobQuery,
-    JobSubmit, JobWatch, SegmentList, SegmentQuery, SegmentRange, TaskOutcome, TaskOutcomes,
-    TaskQuery,
+    AttemptQuery, AwaitedQuery, ExplainQuery, JobDescribe, JobList, JobQuery, JobWatch,
+    SegmentList, SegmentQuery, SegmentRange, TaskOutcome, TaskOutcomes, TaskQuery,
 };
-use proto::messages::keyspace::{KeyEntry, KeyRange};
+use proto::messages::keyspace::KeyRange;
 use proto::messages::loss::LossQuery;
 use proto::messages::node::{NodeEntry, NodeList, RingQuery, RingStatusQuery};
 use proto::messages::owner::OwnerQuery;
@@ -28,18 +30,16 @@ use proto::messages::running::RightQuery;
 use proto::messages::session::Done;
 use proto::messages::space::{TrashList, TrashQuery};
 use proto::messages::summary::{FailureQuery, JobSearch, TaskMapQuery};
-use proto::record::{Message, Record, RecordError, Records, encode};
+use proto::record::{Message, Record, RecordError, encode};
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
 use proto::wire::{WireUuid, bytes_of, items_of};
 
 use super::explain;
-use super::query_context::{
-    ANSWER_BYTES, ANSWER_RECORDS, Answer, QueryContext, job, limit, list_end, ranges_of,
-};
+use super::query_context::{ANSWER_RECORDS, Answer, QueryContext, job, limit, list_end, ranges_of};
 use super::zones;
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::work::job_status::job_status;
+use crate::logic::replicated::people::privacy::Asker;
 use crate::logic::replicated::work::jobs::Job;
 
 /// The number of segment ranges after which a reply ends, which take 8 MiB.
@@ -47,7 +47,7 @@ const ANSWER_RANGES: usize = (8 << 20) / size_of::<SegmentRange>();
 
 /// Refuses a key that is neither that of the job's owner nor that of an admin.
 fn check_right(query: &RightQuery, cluster: &Cluster) -> Result<(), Output> {
-    let actor = cluster.access.actor(proto::access::PublicKey(query.public_key))?;
+    let actor = cluster.access.actor(PublicKey(query.public_key))?;
     let id = JobId::from(query.job_uuid);
     if actor.is_admin() {
         Ok(())
@@ -65,21 +65,22 @@ pub(crate) fn answer(
     cluster: &Cluster,
     around: &QueryContext<'_>,
 ) -> Result<Answer, Output> {
+    let reader = around.asker.reader;
     Ok(Answer::Now(match record.message_type() {
         JobQuery::TYPE => {
             let (query, [selector]) = record.open::<JobQuery, 1>()?;
-            let id = meant(cluster, query.job_uuid, selector)?;
+            let id = meant(cluster, &around.asker, query.job_uuid, selector)?;
             let job = job(cluster, id)?;
             if query.until_final == 1 && !job.state.is_final() {
                 return Ok(Answer::Later { jobs: vec![id], timeout: None });
             }
-            vec![job_status(cluster, id, job, (around.running)(id), around.log_time_us)]
+            vec![around.status(cluster, id, job, &job.name)]
         }
         JobWatch::TYPE => return watch::answer(record, cluster, around),
         JobDescribe::TYPE => {
             let (query, [selector]) = record.open::<JobDescribe, 1>()?;
-            let id = meant(cluster, query.job_uuid, selector)?;
-            vec![job_described(cluster, id, job(cluster, id)?)?]
+            let id = meant(cluster, &around.asker, query.job_uuid, selector)?;
+            vec![descriptions::describe(&query, id, cluster, around)?]
         }
         ExplainQuery::TYPE => {
             let query = record.read::<ExplainQuery>()?;
@@ -94,11 +95,15 @@ pub(crate) fn answer(
         }
         AttemptQuery::TYPE => {
             let AttemptQuery { job_uuid, first_task, task_count, .. } = record.read()?;
+            cluster.refuse_private_job(reader, job_uuid.into())?;
             let tasks = first_task..first_task.saturating_add(task_count);
             vec![cluster.attempt_list(job_uuid.into(), &tasks)]
         }
         CheckpointQuery::TYPE => {
-            let entries = cluster.checkpoints_of(&record.read()?, around.log_time_us);
+            let query = record.read::<CheckpointQuery>()?;
+            cluster.refuse_private_job(reader, query.job_uuid.into())?;
+            let mut entries = cluster.checkpoints_of(&query, around.log_time_us);
+            entries.retain(|entry| entry.is_foreign == 0 || reader == Reader::All);
             let list = CheckpointList { index: cluster.applied.0, ..CheckpointList::default() };
             vec![encode(&list, &[bytes_of(&entries)])]
         }
@@ -108,8 +113,11 @@ pub(crate) fn answer(
         }
         TrashQuery::TYPE => {
             let (_, [selector]) = record.open::<TrashQuery, 1>()?;
-            let entries =
-                cluster.trash_entries(&String::from_utf8_lossy(selector), around.log_time_us);
+            let entries = cluster.trash_entries(
+                reader,
+                &String::from_utf8_lossy(selector),
+                around.log_time_us,
+            );
             let list = TrashList { index: cluster.applied.0, ..TrashList::default() };
             vec![encode(
                 &list,
@@ -122,7 +130,7 @@ pub(crate) fn answer(
         }
         JobSearch::TYPE => vec![summaries::search(record, cluster, around)?],
         PartQuery::TYPE => vec![parts::list(record, cluster, around)?],
-        DetailQuery::TYPE => vec![parts::details(&record.read()?, cluster)?],
+        DetailQuery::TYPE => vec![parts::details(&record.read()?, cluster, around)?],
         DemandQuery::TYPE => vec![demand::list(&record.read()?, cluster, around)],
         TaskMapQuery::TYPE => vec![summaries::task_map(&record.read()?, cluster)?],
         FailureQuery::TYPE => vec![summaries::failures(&record.read()?, cluster)?],
@@ -135,21 +143,19 @@ pub(crate) fn answer(
         SegmentQuery::TYPE => {
             let query = record.read::<SegmentQuery>()?;
             let id = query.job_uuid.into();
+            cluster.refuse_private_job(reader, id)?;
             vec![segments(cluster, id, job(cluster, id)?, query.after, query.fold)]
         }
-        KeyRange::TYPE => {
-            let (query, [prefix, after]) = record.open::<KeyRange, 2>()?;
-            keys(cluster, prefix, after, limit(query.limit))
-        }
+        KeyRange::TYPE => keys::answer(record, cluster, reader)?,
         AccessQuery::TYPE => listing(cluster, cluster.access_entries(around.log_time_us)),
         TokenQuery::TYPE => {
             let entry = |(key, it, _)| cluster.access_entry(key, it, around.log_time_us);
             listing(cluster, cluster.valid_tokens().map(entry).collect())
         }
-        EventQuery::TYPE => vec![history::events(record, cluster)?],
+        EventQuery::TYPE => vec![history::events(record, cluster, reader)?],
         TotalsQuery::TYPE => vec![history::totals(cluster, around)],
         OwnerQuery::TYPE => listing(cluster, cluster.owner_entries(around.running)),
-        LossQuery::TYPE => vec![cluster.loss_state(around.log_time_us)],
+        LossQuery::TYPE => vec![cluster.loss_state(reader, around.log_time_us)],
         NodeList::TYPE => nodes(cluster, around),
         RingQuery::TYPE => vec![cluster.rings.reply(&cluster.nodes, cluster.collections.round())],
         RingStatusQuery::TYPE => {
@@ -169,23 +175,37 @@ pub(crate) fn listing(cluster: &Cluster, mut records: Vec<Vec<u8>>) -> Vec<Vec<u
 }
 
 /// Returns the job with this UUID, or resolves `selector` if the UUID is nil.
-fn meant(cluster: &Cluster, job: WireUuid, selector: &[u8]) -> Result<JobId, Output> {
+fn meant(
+    cluster: &Cluster,
+    asker: &Asker,
+    job: WireUuid,
+    selector: &[u8],
+) -> Result<JobId, Output> {
     let job = JobId::from(job);
-    if job.is_nil() { select(cluster, &String::from_utf8_lossy(selector)) } else { Ok(job) }
+    if job.is_nil() { select(cluster, asker, &String::from_utf8_lossy(selector)) } else { Ok(job) }
 }
 
 /// Resolves a job selector: `last`, a UUID, a UUID prefix, or a name, which selects the job that was
-/// last submitted or reused under it.
-fn select(cluster: &Cluster, selector: &str) -> Result<JobId, Output> {
+/// last submitted or reused under it. The asker's own jobs come before others that they may read.
+fn select(cluster: &Cluster, asker: &Asker, selector: &str) -> Result<JobId, Output> {
     let not_found = |text: String| Output::refused(ErrorCode::NotFound, text);
     let newest = || cluster.jobs_by_index.iter().rev().map(|(_, id)| *id);
-    let accepts = |name: &str| selector == "last" || name == selector;
-    let submitted = newest().find(|id| accepts(&cluster.jobs[id].name));
-    let submitted = submitted.map(|id| (cluster.jobs[&id].index, id));
-    if let Some((_, id)) = submitted.max(cluster.reuses.last(accepts)) {
+    let last_of = |is_owner: &dyn Fn(&str) -> bool| {
+        let accepts =
+            |name: &str, owner: &str| (selector == "last" || name == selector) && is_owner(owner);
+        let submitted =
+            newest().find(|id| accepts(&cluster.jobs[id].name, &cluster.jobs[id].owner));
+        submitted.map(|id| (cluster.jobs[&id].index, id)).max(cluster.reuses.last(accepts))
+    };
+    let own = asker.person.as_ref().and_then(|_| last_of(&|owner| asker.is(owner)));
+    let of_anybody = || if asker.reader == Reader::All { last_of(&|_| true) } else { None };
+    if let Some((_, id)) = own.or_else(of_anybody) {
         return Ok(id);
     } else if selector == "last" {
-        return Err(not_found("there is no job yet".into()));
+        return Err(not_found(match asker.reader {
+            Reader::All => "there is no job yet".into(),
+            Reader::Person(_) => "you have no job yet".into(),
+        }));
     }
     let digits: String = selector.chars().filter(|digit| *digit != '-').collect();
     let is_beginning = !digits.is_empty() && digits.chars().all(|digit| digit.is_ascii_hexdigit());
@@ -201,25 +221,6 @@ fn select(cluster: &Cluster, selector: &str) -> Result<JobId, Output> {
     }
 }
 
-/// Encodes a `job_described` record from the job record that the balancers receive.
-fn job_described(cluster: &Cluster, id: JobId, job: &Job) -> Result<Vec<u8>, Output> {
-    // The record was validated on submission.
-    let kept = Records::of(&job.record).next().and_then(Result::ok);
-    let opened = kept.as_ref().and_then(|record| record.open::<JobSubmit, 3>().ok());
-    let Some((submit, parts)) = opened else {
-        let text = format!("what job {id} is cannot be read");
-        return Err(Output::refused(ErrorCode::Invalid, text));
-    };
-    let described = JobDescribed {
-        job_uuid: id.to_wire(),
-        index: cluster.applied.0,
-        task_count: job.task_count,
-        program_kind: submit.program_kind,
-        ..JobDescribed::default()
-    };
-    Ok(encode(&described, &parts))
-}
-
 fn jobs(
     cluster: &Cluster,
     before: LogIndex,
@@ -230,8 +231,8 @@ fn jobs(
     let mut next = 0;
     let mut records = Vec::new();
     for (index, id) in cluster.jobs_by_index.range(..before).rev().take(limit) {
-        let running = (around.running)(*id);
-        records.push(job_status(cluster, *id, &cluster.jobs[id], running, around.log_time_us));
+        let job = &cluster.jobs[id];
+        records.push(around.status(cluster, *id, job, &job.name));
         next = index.0;
     }
     let is_all = cluster.jobs_by_index.range(..LogIndex(next)).next().is_none();
@@ -304,24 +305,6 @@ fn segments(cluster: &Cluster, id: JobId, job: &Job, after: u64, merge: u64) -> 
     encode(&reply, &[bytes_of(&ranges)])
 }
 
-fn keys(cluster: &Cluster, prefix: &[u8], after: &[u8], limit: usize) -> Vec<Vec<u8>> {
-    let mut records = Vec::new();
-    let mut bytes = 0;
-    let mut is_full = false;
-    for (key, value) in cluster.keyspace.range(prefix, after) {
-        let entry = KeyEntry { version: value.version.0, ..KeyEntry::default() };
-        let record = encode(&entry, &[key, &value.bytes]);
-        bytes += record.len();
-        records.push(record);
-        is_full = records.len() >= limit || bytes >= ANSWER_BYTES;
-        if is_full {
-            break;
-        }
-    }
-    records.push(list_end(cluster, records.len(), u64::from(is_full)));
-    records
-}
-
 fn nodes(cluster: &Cluster, around: &QueryContext<'_>) -> Vec<Vec<u8>> {
     let mut records = Vec::new();
     for (id, node) in &cluster.nodes.nodes {
@@ -362,6 +345,3 @@ fn nodes(cluster: &Cluster, around: &QueryContext<'_>) -> Vec<Vec<u8>> {
     }
     listing(cluster, records)
 }
-
-#[cfg(test)]
-mod tests;

@@ -10,6 +10,8 @@ use crate::logic::memory::storage_watch::StorageWatch;
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::data::segments::Segment;
+use crate::logic::replicated::people::privacy::Asker;
+use crate::logic::replicated::work::job_status::job_status_as;
 use crate::logic::replicated::work::jobs::Job;
 
 /// The size of keys and values after which a reply ends. Small enough that the replies to several
@@ -37,6 +39,7 @@ pub(crate) enum Answer {
 
 /// The information from outside the replicated state that answers need.
 pub struct QueryContext<'a> {
+    pub asker: Asker,
     /// Returns the number of running tasks of a job, as the balancers reported it.
     pub running: &'a dyn Fn(JobId) -> u64,
     /// Returns the number of those that have the second size of memory.
@@ -50,6 +53,18 @@ pub struct QueryContext<'a> {
     pub leader: Option<consensus::MemberId>,
     /// The reports of the storage nodes, if this master is the leader.
     pub(crate) storage: Option<&'a StorageWatch>,
+}
+
+impl QueryContext<'_> {
+    pub(super) fn may_read(&self, cluster: &Cluster, id: JobId) -> bool {
+        cluster.may_read_job(self.asker.reader, id)
+    }
+
+    /// Encodes a `job_status`. The name is private, because that of a transfer has its URL.
+    pub(super) fn status(&self, cluster: &Cluster, id: JobId, job: &Job, name: &str) -> Vec<u8> {
+        let name = if self.may_read(cluster, id) { name } else { "" };
+        job_status_as(name, cluster, id, job, (self.running)(id), self.log_time_us)
+    }
 }
 
 pub(super) fn limit(asked: u32) -> usize {

@@ -122,6 +122,7 @@ impl Master {
 
     fn answer(&self, asked: &PendingQuery) -> Result<Answer, Output> {
         let around = QueryContext {
+            asker: self.cluster().asker(asked.key)?,
             running: &|job| self.running_count(job),
             running_large: &|job| self.running.large_count(self.now, job),
             is_led: &|group| self.leases.is_led(group),

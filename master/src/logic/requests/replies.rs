@@ -252,8 +252,8 @@ impl Master {
             ExpectedReply::Secrets(job, key) => {
                 return self.send_secrets(peer, request, job, key, effects);
             }
-            ExpectedReply::Answer(record) => {
-                return self.ask(LogIndex(0), PendingQuery { peer, request, record }, effects);
+            ExpectedReply::Answer(record, key) => {
+                return self.ask(LogIndex(0), PendingQuery { peer, request, record, key }, effects);
             }
             ExpectedReply::Registration { node, incarnation } => {
                 let known = self.cluster().nodes.nodes.get(&node);
@@ -279,8 +279,8 @@ impl Master {
                 return self.reply_to_lock_renewal(peer, request, &wanted, effects);
             }
             ExpectedReply::Members => return self.list_members(peer, request, effects),
-            ExpectedReply::Keepers { may_report } => {
-                return self.begin_keepers((peer, request), may_report, effects);
+            ExpectedReply::Keepers { reader, may_report } => {
+                return self.begin_keepers((peer, request), reader, may_report, effects);
             }
             ExpectedReply::Backup => return self.begin_backup(peer, request, effects),
             ExpectedReply::Lease(wanted) => wanted,

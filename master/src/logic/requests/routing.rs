@@ -45,6 +45,7 @@ use crate::logic::replicated::applying::output::needs_format;
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::replicated::machines::nodes::{Group, Node};
 use crate::logic::replicated::machines::registration::Registration;
+use crate::logic::replicated::rules::Rule;
 use crate::logic::replicated::work::submissions::{Submission, canonical};
 use crate::logic::replicated::{applying::commands, applying::handlers};
 
@@ -91,7 +92,13 @@ impl Master {
             | KeyTransaction::TYPE
             | SegmentMerge::TYPE
             | NodeForget::TYPE => {
-                self.propose(sender, record, client_change(record)?, effects);
+                let change = client_change(record)?;
+                if shares_a_name(&change) && !self.cluster().follows(Rule::KeepsPrivate) {
+                    let refusal = needs_format("a shared name", Rule::KeepsPrivate.first_format());
+                    self.refuse(sender, record, &refusal, effects);
+                } else {
+                    self.propose(sender, record, change, effects);
+                }
             }
             KeeperQuery::TYPE => self.on_keeper_query(sender, record, effects)?,
             SweepMark::TYPE => self.on_live_set(sender, record, effects)?,
@@ -204,17 +211,19 @@ impl Master {
     /// Handles any query in the message catalogue.
     fn on_question(&mut self, sender: &Sender, record: &Record<'_>, effects: &mut Vec<Effect>) {
         let seen = LogIndex(record.number("seen_index"));
+        let key = sender.permit.map(|permit| permit.key);
         if record.length() > limits::QUESTION_BYTES {
             self.refuse(sender, record, &too_large(record, limits::QUESTION_BYTES), effects);
         } else if seen == LogIndex(0) {
             // The client has seen no log index yet. Read first, so that it never gets an older
             // state than another client did.
-            let who = ReplyTarget::peer(sender, record, ExpectedReply::Answer(record.to_vec()));
+            let who =
+                ReplyTarget::peer(sender, record, ExpectedReply::Answer(record.to_vec(), key));
             self.read(self.now, who, effects);
         } else {
             let peer = sender.peer;
             let request = record.request_id();
-            self.ask(seen, PendingQuery { peer, request, record: record.to_vec() }, effects);
+            self.ask(seen, PendingQuery { peer, request, record: record.to_vec(), key }, effects);
         }
     }
 
@@ -232,7 +241,9 @@ impl Master {
             return Ok(());
         }
         let (format, _) = handlers::read(record)?;
-        if format <= self.cluster().format {
+        if let Some(refusal) = self.refuse_taken_user_id(record) {
+            self.refuse(sender, record, &refusal, effects);
+        } else if format <= self.cluster().format {
             let change = ClientChange::Message { record: record.to_keep()? };
             self.propose(sender, record, change, effects);
         } else {
@@ -605,6 +616,11 @@ pub(super) fn client_command(
         RequestKey { client: sender.node, request: record.request_id(), session_index },
         change,
     )
+}
+
+fn shares_a_name(change: &ClientChange) -> bool {
+    let ClientChange::Transaction { writes, .. } = change else { return false };
+    writes.iter().any(|write| write.key.starts_with(proto::name::SHARED_PREFIX))
 }
 
 fn too_large(record: &Record<'_>, limit: usize) -> Output {

@@ -1,11 +1,13 @@
-//! Checks a node before its registration is proposed, and a storage node at each report.
+//! Checks a node or a person before their admission is proposed, and a storage node at each report.
 //!
 //! These checks need soft state, so they are not part of `apply`. They apply only to nodes that give
 //! an introduction. See `docs/internals/decisions/cluster/identities.md` for the reasons.
 
 use node::logic::network::{Introduction, Sender};
-use proto::access::without_key;
+use proto::access::{OwnerId, without_key};
 use proto::ids::{NodeId, RequestId};
+use proto::messages::access::{AccessInvite, AccessJoin, AccessToken};
+use proto::record::{Message, Record};
 use proto::status::{ErrorCode, Role};
 use proto::time::Instant;
 
@@ -15,6 +17,7 @@ use crate::logic::memory::probes::Reach;
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::data::ring::{Membership, NodeRingState};
 use crate::logic::replicated::machines::registration::Registration;
+use crate::logic::replicated::people::access_changes::text;
 
 /// The reason why a storage node gets no blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -182,6 +185,28 @@ impl Master {
             expected.chain(cluster.rings.missed()).partition(|node| is_present(*node));
         let member = absent.iter().copied().find(had_the_place)?;
         (absent.len() > 1 || present.is_empty()).then_some(member)
+    }
+}
+
+impl Master {
+    /// Refuses a new person whose tasks would run under the user ID of another.
+    pub(crate) fn refuse_taken_user_id(&self, record: &Record<'_>) -> Option<Output> {
+        let [name] = match record.message_type() {
+            AccessInvite::TYPE => record.open::<AccessInvite, 1>().ok()?.1,
+            AccessJoin::TYPE => record.open::<AccessJoin, 1>().ok()?.1,
+            AccessToken::TYPE => record.open::<AccessToken, 1>().ok()?.1,
+            _ => return None,
+        };
+        let name = text(name);
+        let people = &self.cluster().access.people;
+        if name.is_empty() || people.contains_key(&name) {
+            return None;
+        }
+        let user_id = OwnerId::of(&name).user_id();
+        let other = people.keys().find(|other| OwnerId::of(other).user_id() == user_id)?;
+        let text =
+            format!("tasks of {name} would have the user ID of {other}: choose another name");
+        Some(Output::refused(ErrorCode::Invalid, text))
     }
 }
 

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use proto::access::{Permit, PublicKey, key_of, may_send};
-use proto::catalogue;
+use proto::access::{Permit, PublicKey, Reader, key_of, may_send};
+use proto::catalogue::{self, Audience};
 use proto::ids::{LogIndex, NodeId};
 use proto::messages::access::{AccessPull, AccessVouch, PermitItem};
 use proto::messages::node::NodeRegistered;
-use proto::record::{Record, RecordError, encode};
+use proto::record::{Layout, Record, RecordError, encode};
 use proto::status::{ErrorCode, KeyRole, Role};
 use proto::time::{Duration, Instant};
 use proto::wire::{bytes_of, items_of};
@@ -50,6 +50,18 @@ pub(super) fn hello_fault(
         return Some(format!("this key ({role}) is not that of {tier} {node}"));
     }
     key_of(address).filter(|named| *named != key).map(|_| "the address names another key".into())
+}
+
+/// Returns the reason why a key may not get the answer to a request, if that is for admins.
+pub(super) fn audience_fault(permit: &Permit, request: &Layout) -> Option<String> {
+    let is_refused =
+        request.audience == Audience::Admins && Reader::of(Some(*permit)) != Reader::All;
+    is_refused.then(|| {
+        format!(
+            "only an admin may see this, because it tells of everybody's files ({})",
+            request.name
+        )
+    })
 }
 
 impl Sessions {

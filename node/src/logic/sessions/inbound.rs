@@ -9,7 +9,7 @@ use proto::record::{Envelope, Message, Record, RecordError, Records, encode};
 use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
 
-use super::guard::hello_fault;
+use super::guard::{audience_fault, hello_fault};
 use super::namesakes::{Claim, introduction_of};
 use super::state::{Admission, InboundState, LastReceived, Origin, Session};
 use super::{
@@ -85,7 +85,8 @@ impl Sessions {
             // Without a session, the record is refused below unless it has a given form.
             let unknown = if record.is_given_form() { Role::Client } else { permit.role.tier() };
             let tier = known.map_or(unknown, |it| it.sender.role);
-            if let Some(fault) = Sessions::record_fault(permit, tier, record.message_type()) {
+            let fault = Sessions::record_fault(permit, tier, record.message_type());
+            if let Some(fault) = fault.or_else(|| audience_fault(permit, record.layout())) {
                 self.refuse_key(now, origin, record, fault, deliver);
                 return Ok(());
             }

@@ -12,16 +12,16 @@ fn only_the_owner_and_admins_change_a_job_or_a_name() {
     let site = Site::closed();
     site.welcome("anna");
     site.welcome("bob");
-    site.ok("as anna remuda submit --hold -- true; seq 30000 > data; as anna remuda put data set");
+    site.ok("as anna remuda submit --hold -- true >job; seq 30000 > data; as anna remuda put data set --shared");
     for change in
-        ["cancel last", "release last", "priority last 5", "forget last", "rm set", "put data set"]
+        ["cancel $J", "release $J", "priority $J 5", "forget $J", "rm set", "put data set"]
     {
-        site.says(&format!("as bob remuda {change}"), 1, "anna");
+        site.says(&format!("J=$(cat job); as bob remuda {change}"), 1, "anna");
     }
     site.says("as anna remuda priority last 5 --across-owners", 1, "only an admin");
     site.says("as anna remuda access set anna --weight 9", 1, "only an admin");
     site.prints(
-        "as bob remuda cat name:set | wc -l; as bob remuda status | grep -c anna",
+        "as bob remuda cat name:set | wc -l; as bob remuda jobs | grep -c anna",
         "30000\n1\n",
     );
 
@@ -48,34 +48,17 @@ fn an_admin_is_told_of_replacing_the_name_of_somebody_else() {
 }
 
 #[test]
-fn a_note_says_if_a_name_leads_to_the_job_of_somebody_else() {
+fn last_and_names_mean_the_own_jobs_and_for_an_admin_without_any_the_newest() {
     let site = Site::closed();
     site.welcome("anna");
-    site.ok("as anna submit --name j -- true; submit --name j -- true; submit --name k -- true");
-    for command in ["logs j", "wait j", "get job:j here", "submit --input job:j -- true"] {
-        site.says(&format!("as anna remuda {command}"), 0, "; yours is job");
-    }
-    site.says("remuda logs last", 0, "of anna, who has submitted last");
-    site.prints("as anna remuda logs k 2>&1; remuda logs j 2>&1", "");
-}
-
-#[test]
-fn an_admin_destroys_no_job_by_a_name_that_another_owner_has_too() {
-    let site = Site::closed();
-    site.welcome("anna");
-    let submit = "remuda submit --hold --name fit -- true";
-    let own = site.ok(submit);
-    let other = site.ok(&format!("as anna {submit}"));
-    let both = format!("your job {} and of job {} of anna", own.trim(), other.trim());
-    site.says("remuda cancel fit", 2, &both);
-    site.says("remuda cancel fit/0", 2, &both);
-    site.says("remuda update fit --time-limit 1h", 2, &both);
-    site.ok("as anna remuda update fit --time-limit 1h; remuda update fit --time-limit 2h");
-    site.ok("remuda release fit; remuda wait fit; as anna remuda cancel fit");
-    site.says("remuda forget fit", 2, &both);
-    site.says("submit --name fit -- true; remuda forget fit", 2, other.trim());
-    site.ok(&format!("remuda forget {other}remuda forget fit"));
-    site.ok("as anna submit --name hers -- true; remuda forget hers");
+    site.ok("as anna submit --name fit -- echo hers");
+    site.says("remuda logs last", 0, "of anna");
+    site.ok("submit --name fit -- echo own; as anna submit --name fit -- echo newest");
+    site.prints(
+        "for job in fit last; do remuda logs $job 2>&1; as anna remuda logs $job 2>&1; done",
+        &"own\nnewest\n".repeat(2),
+    );
+    site.prints("remuda forget fit >/dev/null; as anna remuda logs fit", "newest\n");
 }
 
 #[test]
@@ -147,7 +130,7 @@ fn a_worker_that_is_root_runs_tasks_as_their_owners() {
     site.ok(r#"cp /etc/passwd /etc/group .
         echo 'ann:x:54321:54321::/home/ann:/bin/sh' >> passwd
         echo 'project:x:54322:ann' >> group
-        echo 'for it in passwd group; do mount --bind $it /etc/$it; done; exec env "$@"' > users.sh
+        echo 'for it in passwd group; do mount --bind $it /etc/$it; done; mount -t tmpfs none /run; exec env -u _REMUDA_USER_RECORDS "$@"' > users.sh
         mkdir folder; echo a > folder/file; chmod 600 folder/file"#);
     site.stop("worker-1", rustix::process::Signal::TERM);
     site.invite(
@@ -155,7 +138,11 @@ fn a_worker_that_is_root_runs_tasks_as_their_owners() {
         "REMUDA_WORKER_USER=owner REMUDA_WORKER_SLOTS=1 unshare -m sh users.sh",
     );
     let report = "as anna run -- sh -c 'id -un; id -G; test $HOME = $PWD || echo $HOME'";
-    site.prints(report, "nobody\n65534\n");
+    let id = proto::access::OwnerId::of("anna").user_id();
+    site.prints("as anna run -- sh -c 'echo $USER; id -G'", &format!("remuda-anna\n{id}\n"));
+    if site.home.shell("grep -q '^passwd:.*systemd' /etc/nsswitch.conf").exit == 0 {
+        site.prints(report, &format!("remuda-anna\n{id}\n"));
+    }
     site.ok("remuda access set anna --system-user ann");
     site.prints(report, "ann\n54321 54322\n/home/ann\n");
     site.prints("as anna run --input folder -- sh -c 'cat $REMUDA_INPUTS/folder/file'", "a\n");
@@ -184,5 +171,7 @@ fn a_worker_that_is_root_runs_tasks_as_their_owners() {
         site.ok(&format!("remuda access set anna --system-user {user}"));
         site.says("as anna submit -- true || { remuda logs last >&2; exit 7; }", 7, words);
     }
-    site.prints("run -- id -un", "nobody\n");
+    site.prints("run -- printenv USER", "remuda-ada\n");
+    site.ok("remuda cluster setting members_read_all 1");
+    site.await_ok("test $(run -- id -un) = nobody");
 }

@@ -60,6 +60,7 @@ fn several_people_have_their_own_secrets_and_choose_their_workers() {
         ));
     };
     refusal("secret trust-workers");
+    site.ok("remuda cluster setting members_read_all 1");
     site.says(
         "remuda retry --failed $(cat job)",
         1,
@@ -70,6 +71,9 @@ fn several_people_have_their_own_secrets_and_choose_their_workers() {
     refusal("as one user");
     site.ok("remuda secret trust-workers --same-user");
     site.prints(&format!("as anna {REVERSED}; {REVERSED}"), "anna-fo\nada-fo\n");
+
+    site.ok("remuda cluster setting members_read_all 0; remuda secret trust-workers");
+    site.await_ok(&format!("as anna {REVERSED} | grep -qx anna-fo"));
 
     site.ok("remuda secret trust-workers --off");
     site.serve(

@@ -342,10 +342,11 @@ fn without_masters_reads_fail_and_changes_have_an_unknown_outcome() {
 fn a_dashboard_has_the_rights_of_its_person_until_their_key_is_revoked() {
     let site = Site::closed();
     site.welcome("bob");
-    site.ok("remuda submit --hold -- true");
+    let path = format!("/api/v1/jobs/{}", site.ok("remuda submit --hold -- true").trim());
     let dashboard = Dashboard::start(site.command_as("bob", &["dashboard", "--port", "0"]));
-    assert_eq!(dashboard.ask("GET /api/v1/jobs/last/report", "").json()["status"]["held"], true);
-    assert_eq!(dashboard.ask("POST /api/v1/jobs/last/cancel", "").code(), "403 not_allowed");
+    assert_eq!(dashboard.ask(&format!("GET {path}"), "").json()["held"], true);
+    assert_eq!(dashboard.ask(&format!("GET {path}/report"), "").code(), "403 not_allowed");
+    assert_eq!(dashboard.ask(&format!("POST {path}/cancel"), "").code(), "403 not_allowed");
     site.ok("remuda revoke bob");
     until("a refusal", LONG, || {
         (dashboard.ask("GET /api/v1/jobs", "").status != 200).then_some(())

@@ -18,11 +18,12 @@ code() { ask "$@" -o body -w '%{http_code}'; sed -n 's/^{"code":"\([a-z_]*\)".*/
 eventually() { for _ in $(seq 300); do if eval "$1"; then return; fi; sleep 0.2; done; false; }
 "#;
 
-/// Starts a gateway, and leaves a deputy's token of bob in `bob`, and a viewer's in `viewer`.
+/// Starts a gateway, and leaves tokens: bob's in `bob`, one of his that only reads in `reader`, and
+/// a monitor's in `viewer`.
 fn with_gateway(site: &mut Site, variables: &str) {
     site.invite("gateway-1", &format!("REMUDA_NODE_LISTEN=tcp://127.0.0.1:0 {variables}"));
     site.await_log("gateway-1", "the gateway listens");
-    site.ok("remuda token new bob --write >bob; remuda token new wall >viewer");
+    site.ok("remuda token new bob --write >bob; remuda token new bob >reader; remuda token new wall >viewer");
 }
 
 impl Site {
@@ -46,11 +47,11 @@ fn the_examples_of_the_page_on_the_gateway_run() {
         let has_all = shown.contains('…') && shown.split('…').all(|it| line.contains(it));
         assert!(line == shown || has_all, "{said}");
     }
-    // Every view works with the gateway's own key, which only reads.
+    // Every view works with a key that only reads.
     let paths = "health nodes ring df access names totals events jobs entries?source=name:words.txt jobs/last/{description,explain,map,\
                  failures,report,running,tasks,tasks/0,tasks/0/log,accounting}";
-    site.answers(&format!("for path in {paths}; do code viewer api/v1/$path; done | sort -u; code viewer registers/7"), "200\n200\n");
-    site.answers("ask viewer api/v1/jobs/last/accounting | cmp - <(remuda accounting last --json); ask viewer metrics >metrics
+    site.answers(&format!("for path in {paths}; do code reader api/v1/$path; done | sort -u; code reader registers/7"), "200\n200\n");
+    site.answers("ask reader api/v1/jobs/last/accounting | cmp - <(remuda accounting last --json); ask viewer metrics >metrics
         grep -c -x -e 'remuda_health{tier=\"worker\",state=\"ok\"} 1' -e 'remuda_tasks_ended_total{state=\"done\",cause=\"none\"} 1' \
             -e 'remuda_slots{group=\"1\",state=\"free\"} 4' -e 'remuda_reachable 1' metrics
         remuda events --person bob --json | grep -o '\"kind\":\"[a-z_]*\",\"actor\":\"bob' | cut -d '\"' -f 4
@@ -63,13 +64,13 @@ fn a_token_has_only_its_rights_and_only_until_it_ends() {
     let mut site = Site::closed();
     with_gateway(&mut site, "");
     site.welcome("eve");
-    site.ok("remuda submit --name theirs --hold -- true; remuda token new --write >ada; printf 'remuda_%064d' 7 >wrong; : >none");
+    site.ok("remuda submit --name theirs --hold -- true >theirs; remuda token new --write >ada; printf 'remuda_%064d' 7 >wrong; : >none");
     site.says("as eve remuda token new bob", 1, "only an admin");
     site.answers(
         r#"for token in none wrong; do code $token api/v1/jobs; code $token metrics; done
         code viewer api/v1/jobs -d '{"command": ["true"]}'; code viewer api/v1/names/x -T none; code viewer read/7
-        code bob api/v1/jobs/theirs/cancel -X POST
-        code bob api/v1/jobs -d '{"command": ["true"], "hold": true}'; code ada api/v1/jobs/last/cancel -X POST
+        code bob api/v1/jobs/$(cat theirs)/cancel -X POST
+        code bob api/v1/jobs -d '{"command": ["true"], "hold": true}'; code ada api/v1/jobs/$(cut -d '"' -f 4 body)/cancel -X POST
         code ada api/v1/jobs/theirs/cancel -X POST
         remuda events --kind refused,job_cancelled | tr -s ' ' | cut -d ' ' -f 5,7-8"#,
         "401 no_login\n401 no_login\n401 no_login\n401 no_login\n403 not_allowed\n403 not_allowed\n403 not_allowed\n\
@@ -103,9 +104,10 @@ fn only_the_owners_token_sees_the_files_of_a_running_task() {
     with_gateway(&mut site, "");
     site.answers(
         r#"code bob api/v1/jobs -d '{"name": "md", "command": ["sh", "-c", "echo mine >file; sleep 100"]}'
-        running=api/v1/jobs/md/tasks/0/running; : >none; remuda token new eve --write >eve
+        job=$(cut -d '"' -f 4 body); remuda cluster setting members_read_all 1 >&2
+        running=api/v1/jobs/$job/tasks/0/running; : >none; remuda token new eve --write >eve
         eventually 'ask bob $running/file | grep -q mine'; ask bob $running | grep -o '"name":"file"'
-        for path in $running $running/file 'api/v1/entries?source=job:md/0@now'; do ask eve $path | grep -o 'belongs to\|names a running task'; done
+        for path in $running $running/file "api/v1/entries?source=job:$job/0@now"; do ask eve $path | grep -o 'belongs to\|names a running task'; done
         for path in $running $running/file; do code eve $path; done
         for token in bob eve; do
             ticket=$(ask $token api/v1/tickets -d "{\"path\": \"/$running/file\"}" | cut -d '"' -f 4)
@@ -139,15 +141,15 @@ fn wrong_uploads_and_submissions_are_refused_and_ranges_are_exact() {
         code bob api/v1/files -X POST -H 'Content-Length: 99999999999999'
         ask bob api/v1/names/big -T - -m 3 --limit-rate 2M <big || code bob api/v1/names/big
         ask bob api/v1/names/big -T - <big | grep -c "$(remuda put big)"
-        ask viewer api/v1/names/big -r 4194300-8388700 | cmp - <(tail -c +4194301 big | head -c 4194401)
-        ask viewer "api/v1/files/$(remuda put big | cut -c 6-)" -r -8; code viewer api/v1/names/big -r 99999999-
-        code viewer api/v1/files/00000000-0000-4000-8000-000000000001
-        code viewer api/v1/names/big -r 5- -H 'If-Range: "other"'; cmp body big
+        ask reader api/v1/names/big -r 4194300-8388700 | cmp - <(tail -c +4194301 big | head -c 4194401)
+        ask reader "api/v1/files/$(remuda put big | cut -c 6-)" -r -8; code reader api/v1/names/big -r 99999999-
+        code reader api/v1/files/00000000-0000-4000-8000-000000000001
+        code reader api/v1/names/big -r 5- -H 'If-Range: "other"'; cmp body big
         printf '\357\273\277x,y\r\n1,ä\r\n' >table; ask bob api/v1/names/table -T table >&2
         job=api/v1/jobs/00000000-0000-4000-8000-000000000001
         for _ in 1 2; do code bob $job -X PUT -d '{"command": ["echo", "{y}{x}"], "table": "name:table", "hold": true}'; done
-        code bob $job -X PUT -d '{"command": ["true"]}'; code viewer "$job/wait?timeout=1s"
-        ask bob $job/release -X POST >&2; code viewer $job/wait; ask viewer $job/tasks/0/outputs/stdout"#,
+        code bob $job -X PUT -d '{"command": ["true"]}'; code reader "$job/wait?timeout=1s"
+        ask bob $job/release -X POST >&2; code reader $job/wait; ask reader $job/tasks/0/outputs/stdout"#,
         "[]\n400 invalid\n400 invalid\n400 invalid\n413 too_large\n404 not_found\n1\n1500000\n416 wrong_range\n404 not_found\n200\n\
          200\n200\n400 invalid\n408 not_ended\n200\nä1\n",
     );
@@ -177,6 +179,7 @@ fn readers_of_events_miss_none_when_the_leader_dies() {
     ["master-2", "master-3"].iter().for_each(|name| site.invite(name, ""));
     site.await_ok("remuda health | grep '^master *ok *3 of 3'");
     with_gateway(&mut site, "");
+    site.ok("remuda cluster setting members_read_all 1");
     // The command fails once for each event.
     site.serve("follower", "remuda events --follow --kind job_ended --cursor cursor --exec 'test -e tried || { : >tried; exit 1; }; rm tried; cat >>told'");
     site.serve("stream", &format!("bash <<'END'\n{CURL}exec curl -sSN --noproxy '*' -H \"Authorization: Bearer $(cat viewer)\" \"$GATEWAY/api/v1/events/stream?after=0\" >stream\nEND"));
@@ -231,4 +234,42 @@ fn an_import_that_its_server_refuses_is_not_found() {
         }
     });
     assert_eq!(dashboard.ask("POST /api/v1/imports", &body.to_string()).code(), "404 not_found");
+}
+
+#[test]
+fn a_token_reads_as_its_person_through_every_address() {
+    let mut site = Site::closed();
+    with_gateway(&mut site, "");
+    site.welcome("anna");
+    site.ok("as anna remuda token new >anna; remuda token new >admin; echo MARK >f; as anna remuda put f records
+        as anna remuda submit --name MARK --wait --env A=MARK --array 1-2 -- sh -c 'echo MARK; false' >job || :
+        as anna remuda submit -- sh -c 'echo MARK; remuda progress 1% MARK; sleep 600' >running");
+    site.await_ok("as anna remuda tasks last --running | grep -q MARK");
+    let paths = [
+        "jobs",
+        "jobs?commands=9",
+        "jobs/$(cat job)",
+        "jobs/$(cat job)/description",
+        "jobs/$(cat job)/report",
+        "jobs/$(cat job)/tasks/0/log",
+        "jobs/$(cat job)/tasks/0/outputs/stdout",
+        "jobs/$(cat running)/running",
+        "jobs/$(cat running)/tasks/0/log",
+        "names/records",
+        "events",
+    ];
+    for path in paths {
+        // Anna asks first, so that her answer is in the gateway's cache.
+        let script = format!(
+            "for token in anna bob viewer admin; do ask $token \"api/v1/{path}\" >body; grep -q MARK body && echo $token; done; :"
+        );
+        site.answers(&script, "anna\n");
+    }
+    site.answers(
+        "ask viewer metrics | grep -c MARK || :
+         for path in '' /description /map /explain /report; do code bob api/v1/jobs/$(cat job)$path; done
+         code bob api/v1/jobs/$(cat running)/tasks/0/log
+         code bob 'api/v1/names/notes?shared=true' -T f; ask viewer api/v1/names/notes",
+        "0\n200\n200\n200\n200\n403 not_allowed\n403 not_allowed\n200\nMARK\n",
+    );
 }

@@ -45,6 +45,7 @@ fn secrets_are_named_and_code_of_another_owner_needs_a_flag() {
     site.ok("printf hidden-value | remuda secret set TOKEN; remuda submit --name a --hold --secret TOKEN -- sh -c 'echo [$TOKEN]'");
     site.says("remuda debug a/0 --run | grep -Fx []", 0, "the secret \"TOKEN\" is not rebuilt");
     site.prints("TOKEN=mine remuda debug a/0 --run", "[mine]\n");
+    site.ok("remuda cluster setting members_read_all 1");
     let as_bob = |more: &[&str]| {
         site.command_as("bob", &[&["debug", "a/0", "--run"], more].concat()).output().unwrap()
     };

@@ -34,6 +34,8 @@ fn only_the_owner_and_admins_see_or_move_a_running_task() {
     site.ok("as anna remuda submit --name md --preemptible -- sh -c 'echo mine >file; sleep 100'");
     site.await_ok("as anna remuda cat job:md/0@now/file | grep mine");
     site.prints("remuda cat job:md/0@now/file", "mine\n");
+    // Even those who may read all jobs are refused.
+    site.ok("remuda cluster setting members_read_all 1");
     for command in [
         "cat job:md/0@now/file",
         "ls job:md/0@now",

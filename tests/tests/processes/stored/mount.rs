@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-use ::mount::{Mount, MountConfig, ResolvedInput, THREADS};
+use ::mount::{FileOwner, Mount, MountConfig, ResolvedInput, THREADS};
 use client::Client;
 use cluster_tests::wait::until;
 use cluster_tests::{Need, has};
@@ -642,9 +642,9 @@ fn an_in_process_mount_can_be_unmounted_and_started_again() {
     let (one, two) = (JobId(7 << 64), JobId(8 << 64));
     let file = |length| ResolvedInput::File { file: FileId(5), length, is_executable: true };
     let inputs = |length| [("bin/tool".to_owned(), file(length))];
-    mount.add_job(one, &inputs(10)).unwrap();
-    mount.add_job(two, &[]).unwrap();
-    mount.add_job(one, &inputs(10)).unwrap();
+    mount.add_job(one, &inputs(10), FileOwner::of_process()).unwrap();
+    mount.add_job(two, &[], FileOwner::of_process()).unwrap();
+    mount.add_job(one, &inputs(10), FileOwner::of_process()).unwrap();
     let tool = mount.path_of_inputs(one).join("bin/tool");
     let metadata = fs::metadata(&tool).unwrap();
     assert_eq!((metadata.len(), metadata.mode() & 0o777), (10, 0o755));
@@ -658,10 +658,12 @@ fn an_in_process_mount_can_be_unmounted_and_started_again() {
     assert_eq!(fs::read_dir(mount.path_of_inputs(two)).unwrap().count(), 0);
     // New inputs of the same job appear at once. An open file keeps the old ones.
     let kept = fs::File::open(&tool).unwrap();
-    mount.add_job(one, &inputs(20)).unwrap();
+    mount.add_job(one, &inputs(20), FileOwner::of_process()).unwrap();
     assert_eq!(fs::metadata(&tool).unwrap().len(), 20);
     assert_eq!(kept.metadata().unwrap().len(), 10);
-    assert!(mount.add_job(two, &[("../climb".to_owned(), file(1))]).is_err());
+    assert!(
+        mount.add_job(two, &[("../climb".to_owned(), file(1))], FileOwner::of_process()).is_err()
+    );
     mount.remove_job(two);
     until("the job to go", LONG, || (jobs() == [one.to_string().as_str()]).then_some(()));
 
@@ -671,7 +673,7 @@ fn an_in_process_mount_can_be_unmounted_and_started_again() {
     assert!(!mount.is_alive());
     drop(mount);
     let again = start();
-    again.add_job(one, &inputs(30)).unwrap();
+    again.add_job(one, &inputs(30), FileOwner::of_process()).unwrap();
     assert_eq!(fs::metadata(&tool).unwrap().len(), 30);
     assert_eq!(kept.metadata().unwrap().len(), 10);
     let (ended, has_ended) = std::sync::mpsc::channel();
@@ -706,7 +708,7 @@ fn removing_jobs_does_not_deadlock_lookups_while_masters_are_down() {
     (0..16).for_each(|number| look_up(format!("names/{number}")));
     assert!(wait(1));
     for job in (1..20).map(JobId) {
-        mount.add_job(job, &[]).unwrap();
+        mount.add_job(job, &[], FileOwner::of_process()).unwrap();
         mount.remove_job(job);
     }
     look_up(format!("jobs/{}", JobId(77)));

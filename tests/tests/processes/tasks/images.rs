@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use ::mount::{ImageMountError, Images, Mount, MountConfig, Readers, ResolvedInput, THREADS};
+use ::mount::{FileOwner, ImageMountError, Images, Mount, MountConfig, ResolvedInput, THREADS};
 use client::{Client, Times};
 use cluster_tests::wait::until;
 use cluster_tests::{Need, has};
@@ -77,8 +77,7 @@ impl BothMounts {
         fs::create_dir_all(&at).expect("make a folder");
         let config = MountConfig { at: &at, cache: &cache, cache_bytes: 1 << 30, threads: THREADS };
         let mount = Mount::start(config, Arc::clone(client)).expect("a mount");
-        let images =
-            mount.start_images(&place.join("images"), &place.join("trees"), Readers::default());
+        let images = mount.start_images(&place.join("images"), &place.join("trees"));
         BothMounts { images: images.expect("images"), mount }
     }
 
@@ -90,8 +89,9 @@ impl BothMounts {
         inputs: &[(String, ResolvedInput)],
     ) -> (PathBuf, PathBuf) {
         let job = JobId(u128::from(number) << 64);
-        self.mount.add_job(job, inputs).expect("it can be shown");
-        let image = self.images.show(number, inputs).expect("it can be shown");
+        self.mount.add_job(job, inputs, FileOwner::of_process()).expect("it can be shown");
+        let image =
+            self.images.show(number, inputs, FileOwner::of_process()).expect("it can be shown");
         (self.mount.path_of_inputs(job), image)
     }
 }
@@ -288,14 +288,12 @@ fn ended_images_leave_their_folder_to_a_new_instance() {
     }
     let (_folder, place, client) = alone();
     let BothMounts { images: old, mount } = BothMounts::start(&place, &client);
-    let path = old.show(1, &[]).unwrap();
+    let path = old.show(1, &[], FileOwner::of_process()).unwrap();
     old.end();
     assert!(!path.exists() && !old.is_alive());
-    assert!(matches!(old.show(2, &[]), Err(ImageMountError::Ended)));
-    let new = mount
-        .start_images(&place.join("images"), &place.join("trees"), Readers::default())
-        .unwrap();
-    assert_eq!(new.show(1, &[]).unwrap(), path);
+    assert!(matches!(old.show(2, &[], FileOwner::of_process()), Err(ImageMountError::Ended)));
+    let new = mount.start_images(&place.join("images"), &place.join("trees")).unwrap();
+    assert_eq!(new.show(1, &[], FileOwner::of_process()).unwrap(), path);
     drop(old);
     assert!(is_mounted(&path) && new.is_alive());
 }

@@ -129,5 +129,5 @@ fn no_upload_of_a_folder_takes_the_keys_of_a_cluster() {
         remuda get job:last/0 ../out >&2; cd ../out; rm -f stdout stderr; eval "$list""#;
     cluster.prints(script, &"./deep/key.toml ./dev.toml ./identity\n".repeat(4));
     cluster.says("remuda put . project", 0, ".remuda holds keys");
-    cluster.says("! remuda put .remuda project", 0, "every member could read its keys");
+    cluster.says("! remuda put .remuda project", 0, "whose keys must not be stored");
 }

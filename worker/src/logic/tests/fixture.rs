@@ -2,6 +2,7 @@
 //!
 //! See `segments.rs` for the scripted storage node.
 
+use proto::access::OwnerId;
 use proto::description::{FullDescription, Options};
 use proto::ids::{LogIndex, MachineId};
 use proto::segment::{AccountingEntry, OutputContent};
@@ -88,6 +89,7 @@ impl Fixture {
             has_notice: false,
             segment: FileId(0),
             stored_round: u64::MAX,
+            owner: OwnerId::NONE,
             replica_count: 0,
             entries: (0..count).map(entry).collect(),
         });
@@ -97,6 +99,7 @@ impl Fixture {
         let setting = WorkerParams {
             tenure: Default::default(),
             is_for_upkeep: false,
+            can_separate_people: true,
             node: NodeId(0xa),
             incarnation: Incarnation(7),
             cluster: ClusterId(0),

@@ -11,6 +11,7 @@ use crate::logic::capacity::{DEVICE_VARIABLE, DeviceVariables};
 use crate::runtime::process::software::Wish;
 use crate::runtime::task::Task;
 use crate::secrets::Secrets;
+use crate::spawn::TaskUser;
 use crate::spawn::programs::is_executable;
 
 /// The settings that an interpreter was started with.
@@ -18,7 +19,7 @@ use crate::spawn::programs::is_executable;
 pub(super) struct Environment {
     /// Keeps the globals of different users' calls apart.
     owner: String,
-    system_user: String,
+    user: Option<TaskUser>,
     pub(super) version: String,
     interpreter: String,
     client_interpreter: String,
@@ -37,6 +38,7 @@ pub(super) struct Environment {
 impl Environment {
     pub(super) fn of(
         task: &Task<'_>,
+        user: Option<TaskUser>,
         calls: &Calls,
         secrets: Secrets,
         software: Option<Wish>,
@@ -45,7 +47,7 @@ impl Environment {
         let description = &task.spec.description;
         Environment {
             owner: description.owner.clone(),
-            system_user: task.spec.options.system_user.clone(),
+            user,
             version: calls.version.clone(),
             interpreter: calls.interpreter.clone(),
             client_interpreter: calls.client_interpreter.clone(),

@@ -529,6 +529,7 @@ impl<'a> Run<'a> {
         let folder = interpreter.folder();
         let listed = self.context.running.begin(RunningTask {
             job,
+            owner: self.task.spec.owner,
             task,
             attempt,
             start_unix_us: self.epoch.as_micros().saturating_add(self.task.started.0),
@@ -598,7 +599,7 @@ impl<'a> Run<'a> {
         tasks: Range<u64>,
     ) -> Result<(), RunError> {
         self.answer(interpreter, |run, _| {
-            upstream::fetch(run.context, job, tasks.clone(), run.cancel)
+            upstream::fetch(run.context, run.task.spec, job, tasks.clone(), run.cancel)
         })
     }
 

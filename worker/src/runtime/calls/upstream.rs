@@ -11,6 +11,7 @@ use proto::time::Duration;
 
 use super::wire;
 use crate::inputs::{InputError, missing};
+use crate::logic::job::JobSpec;
 use crate::runtime::cancel::Cancel;
 use crate::runtime::context::RuntimeContext;
 use crate::runtime::process::supervision::SAMPLE;
@@ -28,12 +29,15 @@ const FETCHED_BYTES: u64 = 4 << 20;
 /// first task if it has not ended.
 pub(super) fn fetch(
     context: &RuntimeContext,
+    spec: &JobSpec,
     job: JobId,
     tasks: Range<u64>,
     cancel: &Cancel,
 ) -> Result<Vec<u8>, InputError> {
     let failed =
         |error: &ClientError| missing(&context.client, &format!("the results of job {job}"), error);
+    let checked = context.read_jobs.check(&context.client, (spec.job, spec.reader()), job);
+    checked.map_err(|error| failed(&error))?;
     let reader = Results::default();
     let until = context.clock.now() + REPLY_TIME;
     reader.add(job, std::slice::from_ref(&tasks), true);

@@ -25,14 +25,11 @@ use crate::runtime::outputs::streams::{MASKED, Stream};
 use crate::runtime::task::Task;
 use crate::secrets::Secrets;
 use crate::spawn::processes::PID_FILE;
-use crate::spawn::{Spawner, TaskUser, named_pipe};
+use crate::spawn::{Spawner, TaskUser, named_pipe, restrict_to};
 
 /// The names of the scratch folder, and of the copy of `--workdir`.
 pub(crate) const SCRATCH: &str = "scratch";
 pub(crate) const WORK: &str = "work";
-
-/// Like `PRIVATE`, but others may traverse the folder.
-const PASSABLE: u32 = 0o711;
 
 /// The folder of outputs, relative to the scratch folder.
 pub(crate) const OUTPUTS: &[u8] = b"outputs";
@@ -43,8 +40,6 @@ pub(crate) struct TaskFolder {
     path: PathBuf,
     /// The user that the task runs as; `None` for the worker's own user.
     user: Option<TaskUser>,
-    /// True if that user is the job's owner.
-    pub(crate) is_personal: bool,
     temporary: PathBuf,
     /// Another path of that folder, short enough for the address of a Unix socket.
     short_temporary: PathBuf,
@@ -77,8 +72,7 @@ impl TaskFolder {
 
     /// Like [`TaskFolder::make`], for a process that runs many tasks.
     pub(crate) fn make_at(spawner: &Spawner, path: PathBuf) -> io::Result<TaskFolder> {
-        let made = TaskFolder::make_for(spawner.user(), path, spawner.temporary())?;
-        Ok(TaskFolder { is_personal: spawner.is_personal(), ..made })
+        TaskFolder::make_for(spawner.user(), path, spawner.temporary())
     }
 
     pub(crate) fn make_for(
@@ -91,10 +85,11 @@ impl TaskFolder {
             remove_folder(&path)?;
         }
         fs::create_dir(&path)?;
-        let mode = if user.is_some() { PASSABLE } else { PRIVATE };
-        fs::set_permissions(&path, Permissions::from_mode(mode))?;
+        match user {
+            Some(user) => restrict_to(&path, user)?,
+            None => fs::set_permissions(&path, Permissions::from_mode(PRIVATE))?,
+        }
         let inner = ["inputs", "scratch", "scratch/outputs", "reports"].map(|name| path.join(name));
-        // The task of another user may run next to this one.
         inner.iter().try_for_each(|folder| DirBuilder::new().mode(PRIVATE).create(folder))?;
         DirBuilder::new().mode(PRIVATE).create(&temporary)?;
         let files = ["stdout", "stderr", PID_FILE].map(|name| path.join(name));
@@ -114,7 +109,6 @@ impl TaskFolder {
         Ok(TaskFolder {
             path,
             user,
-            is_personal: false,
             temporary,
             short_temporary,
             secrets: Secrets::default(),

@@ -55,7 +55,6 @@ impl Mirror {
         view: &JobInputs,
         folder: &TaskFolder,
         spares: &SpareCopies,
-        has_several_users: bool,
         cancel: &Cancel,
     ) -> Result<Mirror, RunError> {
         let path = view.inputs.join(WORKDIR_INPUT);
@@ -83,9 +82,9 @@ impl Mirror {
         let original = Original { path, tree, user: folder.user() };
         let root = folder.work();
         fs::create_dir(&root)?;
-        // Fetched inputs and those for several users have other modes, which an overlay would pass on to the results.
-        let has_modes = !has_several_users
-            && !original.path.join(OsStr::from_bytes(start)).metadata()?.permissions().readonly();
+        // Fetched inputs have other modes, which an overlay would pass on to the results.
+        let has_modes =
+            !original.path.join(OsStr::from_bytes(start)).metadata()?.permissions().readonly();
         let layer = has_modes.then(|| WritableInputs::layer(&root, &original.path, folder));
         let way = match layer.transpose()?.flatten() {
             Some(layer) => Way::Layer(layer),

@@ -286,7 +286,8 @@ pub(crate) fn shared_environment(
     });
     if folder.user().is_some() {
         // The worker's home belongs to another user.
-        let own = context.account.iter().find(|(name, _)| folder.is_personal && *name == "HOME");
+        let own =
+            context.account.iter().find(|(name, _)| context.is_system_user && *name == "HOME");
         variables.insert(
             "HOME",
             own.map_or_else(|| folder.scratch().into(), |(_, value)| value.clone()),

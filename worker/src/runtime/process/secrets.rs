@@ -24,8 +24,8 @@ const KEPT: Duration = Duration::from_secs(10);
 const TURN: Duration = Duration::from_millis(100);
 
 const SAME_USER: &str = "this worker runs the tasks of several people as one user, so they could read \
-                         each other's secrets: set user = \"owner\" on it, and `remuda access set NAME \
-                         --system-user USER`";
+                         each other's secrets: run it as root without `members_read_all`, or set \
+                         user = \"owner\" on it, and `remuda access set NAME --system-user USER`";
 
 /// The secrets of recent jobs. Clones share them.
 #[derive(Clone, Debug, Default)]

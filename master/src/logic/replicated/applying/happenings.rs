@@ -144,7 +144,7 @@ impl Cluster {
             }
             ClientChange::Change { job, change } => self.of_job_change(*job, *change),
             ClientChange::Transaction { writes, .. } => {
-                return writes.iter().filter_map(|it| self.of_write(it)).collect();
+                return writes.iter().filter_map(|it| self.of_write(it, actor)).collect();
             }
             ClientChange::ForgetNode { node, .. } => {
                 let is_own = self.profiles.is_temporary(*node)
@@ -185,7 +185,10 @@ impl Cluster {
         now_us: u64,
     ) {
         match (reply, events.first_mut()) {
-            (Output::Refused { code: ErrorCode::NotAllowed, text }, Some(first)) => {
+            (
+                Output::Refused { code: ErrorCode::NotAllowed | ErrorCode::Private, text },
+                Some(first),
+            ) => {
                 let subject = if first.kind.is_of_job() { first.subject } else { 0 };
                 let detail = format!("{}: {text}", first.kind);
                 events = vec![Event { kind: EventKind::Refused, subject, detail, ..first.clone() }];
@@ -228,7 +231,7 @@ impl Cluster {
     }
 
     /// A value of `remuda kv` causes no event, and the value of a setting is left out.
-    fn of_write(&self, Write { key, value }: &Write) -> Option<Event> {
+    fn of_write(&self, Write { key, value }: &Write, actor: Option<&Actor>) -> Option<Event> {
         let old = self.keyspace.get(key).map(|it| &it.bytes[..]);
         if let Some(setting) = key.strip_prefix(SETTINGS) {
             return (old != value.as_deref())
@@ -240,11 +243,12 @@ impl Cluster {
         let name = text(key.strip_prefix(name::PREFIX)?);
         let target = value.as_deref().or(old).and_then(|it| Pointer::decode(it).ok());
         let kind = if value.is_some() { EventKind::NameSet } else { EventKind::NameRemoved };
-        Some(Event::new(
-            kind,
-            name,
-            target.map(|it| format!("file:{}", it.file)).unwrap_or_default(),
-        ))
+        // The event has an address, so it must say whose that is.
+        let owner = self.owner_of_name(name.as_bytes());
+        let is_foreign = self.is_private() && actor.is_some_and(|actor| actor.name != owner);
+        let owner = if is_foreign { owner.to_owned() } else { String::new() };
+        let detail = target.map(|it| format!("file:{}", it.file)).unwrap_or_default();
+        Some(Event { owner, ..Event::new(kind, name, detail) })
     }
 
     fn of_message(&self, record: &Record<'_>, actor: Option<&Actor>) -> Option<Event> {

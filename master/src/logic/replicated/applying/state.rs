@@ -147,6 +147,7 @@ impl StateMachine for Cluster {
         let firsts = cluster.jobs.keys().copied().filter(|id| cluster.first_of(*id) == *id);
         firsts.collect::<Vec<_>>().into_iter().for_each(|id| cluster.review_expiry(id));
         cluster.open_jobs = cluster.count_open_jobs();
+        cluster.access.privacy = cluster.privacy();
         Ok(cluster)
     }
 

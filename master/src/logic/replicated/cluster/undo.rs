@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use proto::access::Reader;
 use proto::ids::{JobId, LogIndex};
 use proto::messages::space::{TrashEntry, TrashList, TrashRestore, TrashTarget};
 use proto::name::{self, Pointer};
@@ -101,7 +102,12 @@ impl Cluster {
     }
 
     /// Lists the entries that a text selects, the newest first.
-    pub(crate) fn trash_entries(&self, selector: &str, log_time_us: u64) -> Vec<TrashEntry> {
+    pub(crate) fn trash_entries(
+        &self,
+        reader: Reader,
+        selector: &str,
+        log_time_us: u64,
+    ) -> Vec<TrashEntry> {
         let entry = |((index, name), removed): (&(LogIndex, String), &Removed)| {
             let (name, target) = match &removed.item {
                 Item::Name { pointer, .. } => {
@@ -112,7 +118,7 @@ impl Cluster {
             let is_selected = selector.is_empty()
                 || name == selector
                 || matches!(target, TrashTarget::Job(id) if id.to_string().starts_with(selector));
-            is_selected.then(|| TrashEntry {
+            (is_selected && reader.may_read(&*removed.owner)).then(|| TrashEntry {
                 removed_index: *index,
                 age_us: log_time_us.saturating_sub(removed.log_time_us),
                 name: name.clone(),
@@ -147,6 +153,8 @@ impl Cluster {
                     Write { key: name::mode_key(&key.1), value: mode },
                 ];
                 entry.actor.iter().try_for_each(|actor| self.authorize_write(actor, &writes[0]))?;
+                // What comes back may never have been shared.
+                self.unshare(key.1.as_bytes(), entry.index);
                 self.trash.entries.remove(key);
                 self.transact(&[], writes, 0, entry.index, entry.log_time_us);
                 if !removed.owner.is_empty() {

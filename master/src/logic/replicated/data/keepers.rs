@@ -1,5 +1,6 @@
 //! Lists the names and jobs with the files that they need. All other stored data is garbage.
 
+use proto::access::Reader;
 use proto::description::{JobDescription, NamedFile};
 use proto::ids::{FileId, JobId};
 use proto::keepers::{Keeper, Keepers, SegmentUse};
@@ -44,6 +45,23 @@ impl Cluster {
             given_up: self.losses.given_up.clone(),
             keepers,
         }
+    }
+
+    /// Lists only the keepers that a reader may read.
+    pub(crate) fn keepers_for(&self, reader: Reader) -> Keepers {
+        let mut all = self.keepers();
+        if reader != Reader::All {
+            all.open_round = None;
+            all.keepers.retain(|keeper| match keeper.job {
+                Some(id) => self.may_read_job(reader, id),
+                None => keeper.is_name() && self.may_read_name(reader, keeper.name.as_bytes()),
+            });
+            // The first keeper has the trash of everybody.
+            all.keepers.iter_mut().for_each(|keeper| keeper.replaced.clear());
+            // The ID of a loss of one block is its address.
+            all.given_up.clear();
+        }
+        all
     }
 
     fn keeper_of(&self, id: JobId, job: &Job) -> Keeper {

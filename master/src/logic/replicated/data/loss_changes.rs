@@ -1,5 +1,6 @@
 //! Applies the reports of checks, the giving up of losses and the holds of backups. Since format 4.
 
+use proto::access::Reader;
 use proto::ids::LogIndex;
 use proto::keepers::LossId;
 use proto::messages::loss::{LossGiveUp, LossReport, LossState};
@@ -108,7 +109,7 @@ impl Cluster {
     }
 
     /// Builds the reply to a `loss_query`.
-    pub(crate) fn loss_state(&self, log_time_us: u64) -> Vec<u8> {
+    pub(crate) fn loss_state(&self, reader: Reader, log_time_us: u64) -> Vec<u8> {
         let findings = &self.losses.findings;
         let state = LossState {
             index: self.applied.0,
@@ -125,6 +126,7 @@ impl Cluster {
             stuck_shard_count: self.rings.stuck_shard_count(),
             ..LossState::default()
         };
-        encode(&state, &[findings.examples.as_bytes()])
+        let examples = if reader == Reader::All { &*findings.examples } else { "" };
+        encode(&state, &[examples.as_bytes()])
     }
 }

@@ -27,6 +27,12 @@ const KEYS: usize = 50_000;
 /// The name under which a master's key acts as an admin. No person can have it.
 const MASTER: &str = "master";
 
+/// The name as which the key of a gateway reads. No person can have it.
+const GATEWAY: &str = "gateway";
+
+/// The person whose key the pools of the Helm chart have.
+pub(crate) const POOLS: &str = "pools";
+
 /// A key of the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Key {
@@ -84,6 +90,18 @@ impl Actor {
     }
 }
 
+/// How far a cluster keeps its people apart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Privacy {
+    /// Every key reads everything.
+    #[default]
+    None,
+    /// Tokens and personal workers read only their person's data. All people are admins.
+    AmongAdmins,
+    /// Some person is no admin, so shared workers must keep the tasks of people apart too.
+    AmongMembers,
+}
+
 /// The keys with which a closed local cluster starts.
 #[derive(Clone, Debug)]
 pub struct LocalKeys {
@@ -112,6 +130,9 @@ pub struct Access {
     pub(crate) ranks: OrdMap<JobId, i32>,
     /// The log index of the last change to a weight or a rank.
     pub(crate) shares_index: LogIndex,
+    /// Derived from the data format, the settings and the people.
+    #[serde(skip)]
+    pub(crate) privacy: Privacy,
 }
 
 /// The end of each token in microseconds since 1970. An expired one stays, in case the date is wrong.
@@ -168,6 +189,14 @@ impl Access {
         self.people.insert(name.to_owned(), Person { is_admin, weight: 1, ..Person::default() });
     }
 
+    /// Returns true if some person must be kept from the data of others.
+    pub(crate) fn has_members(&self) -> bool {
+        // The pools get their key together with an invitation for workers, which read everything.
+        let is_founding_key = |key: &Key| key.name == POOLS && key.since_us == 0 && !key.is_revoked;
+        let are_pools = |name: &str| name == POOLS && self.keys.values().any(is_founding_key);
+        self.people.iter().any(|(name, person)| !person.is_admin && !are_pools(name))
+    }
+
     /// Returns the log index of the last change to a permit, or 0 if there never was a key.
     #[must_use]
     pub fn index(&self) -> LogIndex {
@@ -188,9 +217,10 @@ impl Access {
             DiffItem::Update { new: (key, _), .. } => key,
         };
         let mut keys: BTreeSet<&PublicKey> = before.keys.diff(&self.keys).map(key_of).collect();
-        if before.people != self.people {
+        if before.people != self.people || before.privacy != self.privacy {
             // A person who becomes an admin keeps their keys.
-            keys.extend(self.keys.iter().filter(|it| it.1.role == KeyRole::Person).map(|it| it.0));
+            let are_of_people = self.keys.iter().filter(|it| it.1.role.is_of_person());
+            keys.extend(are_of_people.map(|it| it.0));
         }
         let permit = |key: &PublicKey| match self.keys.get(key) {
             Some(entry) => self.permit(*key, entry),
@@ -211,7 +241,14 @@ impl Access {
             Key { invitation: Some(_), .. } => KeyRole::Invitation,
             _ => self.role_of(entry),
         };
-        let owner = if role == KeyRole::PersonalWorker { entry.name.as_str() } else { "" };
+        // The name of a personal worker also says whose tasks it runs.
+        let is_confined =
+            role == KeyRole::PersonalWorker || role.is_of_person() && self.privacy != Privacy::None;
+        let owner = match entry.name.as_str() {
+            _ if !is_confined => "",
+            "" => GATEWAY,
+            name => name,
+        };
         Permit { key, role, node: entry.node, owner: OwnerId::of(owner) }
     }
 

@@ -3,6 +3,7 @@
 pub mod access;
 pub(crate) mod access_changes;
 pub(crate) mod owners;
+pub(crate) mod privacy;
 pub(crate) mod secret_changes;
 pub(crate) mod secrets;
 pub(crate) mod tokens;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use proto::access::{OwnerId, PublicKey, may_send};
-use proto::ids::JobId;
+use proto::ids::{JobId, LogIndex};
 use proto::messages::access::AccessEntry;
 use proto::messages::node::RingChange;
 use proto::messages::owner::{OwnerEntry, OwnerShares, ShareItem};
@@ -15,10 +15,11 @@ use proto::record::{Message, Record, encode};
 use proto::status::Role;
 use proto::wire::{WireUuid, bytes_of};
 
-use super::access::{Actor, Key, Person, not_allowed};
+use super::access::{Actor, Key, Person, Privacy, not_allowed};
 use crate::logic::replicated::applying::commands::{ClientChange, Write};
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
+use crate::logic::replicated::rules::Rule;
 use crate::logic::replicated::work::open_jobs::OpenJobs;
 
 /// The prefix of the keys that only admins write.
@@ -73,7 +74,7 @@ impl Cluster {
     }
 
     pub(crate) fn authorize_write(&self, actor: &Actor, write: &Write) -> Result<(), Output> {
-        let Some(name) = write.key.strip_prefix(name::PREFIX) else {
+        let Some(name) = self.name_in(&write.key) else {
             let is_refused = write.key.starts_with(SETTINGS) && !actor.is_admin();
             return if is_refused {
                 Err(not_allowed("only an admin may change settings"))
@@ -81,8 +82,9 @@ impl Cluster {
                 Ok(())
             };
         };
-        let owner = self.access.name_owners.get(&write.key).map_or("the admins", String::as_str);
-        if self.keyspace.get(&write.key).is_some() && owner != actor.name && !actor.is_admin() {
+        let owner = Some(self.owner_of_name(name)).filter(|owner| !owner.is_empty());
+        let owner = owner.unwrap_or("the admins");
+        if self.has_name(name) && owner != actor.name && !actor.is_admin() {
             let name = String::from_utf8_lossy(name);
             return Err(not_allowed(format!(
                 "the name {name:?} belongs to {owner}: choose another"
@@ -91,11 +93,27 @@ impl Cluster {
         if write.value.is_some() { self.refuse_too_many_bytes(&actor.name) } else { Ok(()) }
     }
 
+    /// Returns the name whose owner alone may write a key.
+    pub(crate) fn name_in<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
+        if self.follows(Rule::KeepsPrivate) {
+            name::subject_of(key)
+        } else {
+            key.strip_prefix(name::PREFIX)
+        }
+    }
+
     /// Records the owners of the names that a transaction wrote. A name keeps its first owner.
-    pub(crate) fn own_names(&mut self, actor: Option<&Actor>, keys: Vec<Vec<u8>>) {
-        for key in keys {
+    pub(crate) fn own_names(
+        &mut self,
+        actor: Option<&Actor>,
+        names: Vec<Vec<u8>>,
+        index: LogIndex,
+    ) {
+        for name in names {
+            let key = [name::PREFIX, &name].concat();
             if self.keyspace.get(&key).is_none() {
                 self.access.name_owners.remove(&key);
+                self.unshare(&name, index);
             } else if let Some(actor) = actor {
                 self.access.name_owners.entry(key).or_insert_with(|| actor.name.clone());
             }
@@ -139,7 +157,11 @@ impl Cluster {
             people.map(|(name, it)| item(OwnerId::of(name).0, it.weight.cast_signed())).collect();
         let ranks: Vec<ShareItem> =
             self.access.ranks.iter().map(|(job, rank)| item(job.0, *rank)).collect();
-        encode(&OwnerShares::default(), &[bytes_of(&weights), bytes_of(&ranks)])
+        let separates_people = (self.access.privacy == Privacy::AmongMembers).into();
+        encode(
+            &OwnerShares { separates_people, ..OwnerShares::default() },
+            &[bytes_of(&weights), bytes_of(&ranks)],
+        )
     }
 
     /// Encodes an `owner_entry` for each person and each other owner of unfinished jobs.

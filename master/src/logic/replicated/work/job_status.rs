@@ -18,7 +18,7 @@ pub(crate) fn job_status(
     job_status_as(&job.name, cluster, id, job, running_count, log_time_us)
 }
 
-/// Works like [`job_status`], with another name.
+/// Works like [`job_status`], with another name or none.
 pub(crate) fn job_status_as(
     name: &str,
     cluster: &Cluster,

@@ -30,7 +30,7 @@ impl OpenJobs {
         &self.by_index
     }
 
-    pub(crate) fn owners(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn owners(&self) -> impl ExactSizeIterator<Item = &String> {
         self.counts.keys()
     }
 

@@ -141,6 +141,9 @@ pub(crate) fn reuse(record: &Record<'_>) -> Result<Change, RecordError> {
     let (reuse, [name]) = record.open::<JobReuse, 1>()?;
     let name = text(bounded(record, "name", name, NAME_BYTES)?);
     Ok(of_job(reuse.job_uuid, move |cluster, id, &Entry { index, log_time_us, ref actor }| {
+        if reuse.is_removal == 0 {
+            cluster.refuse_private_job(cluster.reader(actor.as_ref()), id)?;
+        }
         let key = (id, name);
         let owner = actor.as_ref().map(|it| it.name.clone()).unwrap_or_default();
         let known = cluster.reuses.all.get(&key);

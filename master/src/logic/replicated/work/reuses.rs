@@ -33,9 +33,9 @@ impl Reuses {
         named.max_by_key(|(_, reuse)| reuse.index).map(|(name, _)| name)
     }
 
-    /// Returns the last reuse whose name is accepted.
-    pub(crate) fn last(&self, accepts: impl Fn(&str) -> bool) -> Option<(LogIndex, JobId)> {
-        let named = self.all.iter().filter(|((_, name), _)| accepts(name));
+    /// Returns the last reuse whose name and owner are accepted.
+    pub(crate) fn last(&self, accepts: impl Fn(&str, &str) -> bool) -> Option<(LogIndex, JobId)> {
+        let named = self.all.iter().filter(|((_, name), reuse)| accepts(name, &reuse.owner));
         named.map(|((job, _), reuse)| (reuse.index, *job)).max()
     }
 

@@ -182,9 +182,16 @@ impl<'a> Submission<'a> {
         }
     }
 
+    /// Returns the names that the job's inputs have to be resolved from.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.full.description.inputs.iter().filter_map(|input| match &input.source {
+            InputSource::Name(name) => Some(name.as_str()),
+            InputSource::File { .. } | InputSource::Tree { .. } => None,
+        })
+    }
+
     fn has_names(&self) -> bool {
-        let mut sources = self.full.description.inputs.iter().map(|input| &input.source);
-        sources.any(|source| matches!(source, InputSource::Name(_)))
+        self.names().next().is_some()
     }
 
     /// Checks that a job with named inputs lists one file per input. `resolve` replaces the nil

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use proto::access::Reader;
 use proto::ids::JobId;
 use proto::messages::history::{
     CauseCount, EventEntry, EventList, EventQuery, MinuteCount, OpenCount, Totals,
@@ -15,7 +16,11 @@ use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
 use crate::logic::requests::query_context::QueryContext;
 
-pub(super) fn events(record: &Record<'_>, cluster: &Cluster) -> Result<Vec<u8>, Output> {
+pub(super) fn events(
+    record: &Record<'_>,
+    cluster: &Cluster,
+    reader: Reader,
+) -> Result<Vec<u8>, Output> {
     let (query, [person]) = record.open::<EventQuery, 1>()?;
     let EventQuery { after_id, before_id, kinds, subject_uuid, limit, is_backward, .. } = query;
     let last_id = cluster.history.last_id;
@@ -31,6 +36,7 @@ pub(super) fn events(record: &Record<'_>, cluster: &Cluster) -> Result<Vec<u8>, 
             && (subject == 0
                 || [it.subject, cluster.first_of(JobId(it.subject)).0].contains(&subject))
             && [&b""[..], it.actor.as_bytes(), it.owner.as_bytes()].contains(&person)
+            && is_shown(it, reader)
     };
     let limit = limit.clamp(1, EventQuery::EVENTS) as usize;
     let ids = after_id + 1..before_id.wrapping_sub(1).min(last_id).max(after_id) + 1;
@@ -55,14 +61,32 @@ pub(super) fn events(record: &Record<'_>, cluster: &Cluster) -> Result<Vec<u8>, 
         _ => found.sort_by_key(|it| Reverse(*it.0)),
     }
     let entries: Vec<u8> =
-        found.into_iter().take(limit).flat_map(|(id, it)| entry(*id, it)).collect();
+        found.into_iter().take(limit).flat_map(|(id, it)| entry(*id, it, reader)).collect();
     Ok(encode(
         &EventList { index: cluster.applied.0, last_id, ..EventList::default() },
         &[&entries],
     ))
 }
 
-fn entry(id: u64, event: &Event) -> Vec<u8> {
+/// Returns true for the events of the cluster as a whole, and for the reader's own.
+fn is_shown(event: &Event, reader: Reader) -> bool {
+    let is_of_cluster = matches!(
+        event.kind,
+        EventKind::NodeJoined
+            | EventKind::NodeLeft
+            | EventKind::NodeSilent
+            | EventKind::NodeReturned
+            | EventKind::NodeDrained
+            | EventKind::NodeResumed
+            | EventKind::NodeRemoved
+            | EventKind::Takeover
+            | EventKind::RingChanged
+            | EventKind::SettingChanged
+    );
+    is_of_cluster || reader.may_read(&*event.owner) || reader.may_read(&*event.actor)
+}
+
+fn entry(id: u64, event: &Event, reader: Reader) -> Vec<u8> {
     let entry = EventEntry {
         id,
         unix_us: event.unix_us,
@@ -72,10 +96,10 @@ fn entry(id: u64, event: &Event) -> Vec<u8> {
         public_key: event.key.unwrap_or_default().0,
         ..EventEntry::default()
     };
-    encode(
-        &entry,
-        &[&event.actor, &event.name, &event.owner, &event.detail].map(|it| it.as_bytes()),
-    )
+    // The reader may have tried to change what is another's, or be a token of the admin who did.
+    let is_readable = event.owner.is_empty() || reader.may_read(&*event.owner);
+    let [name, detail] = if is_readable { [&*event.name, &*event.detail] } else { ["", ""] };
+    encode(&entry, &[&*event.actor, name, &event.owner, detail].map(str::as_bytes))
 }
 
 pub(super) fn totals(cluster: &Cluster, around: &QueryContext<'_>) -> Vec<u8> {

@@ -9,7 +9,6 @@ use proto::wire::{WireUuid, bytes_of, items_of};
 
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::work::job_status::job_status_as;
 use crate::logic::requests::query_context::{ANSWER_RECORDS, QueryContext, job};
 
 /// The most ranges of a retry in an answer. For more, the client reads the description.
@@ -49,14 +48,17 @@ pub(super) fn list(
         } else {
             &job.name
         };
-        let running = (around.running)(id);
-        statuses.extend(job_status_as(name, cluster, id, job, running, around.log_time_us));
+        statuses.extend(around.status(cluster, id, job, name));
     }
     let list = PartList { index: cluster.applied.0, ..PartList::default() };
     Ok(encode(&list, &[bytes_of(&entries), &statuses]))
 }
 
-pub(super) fn details(query: &DetailQuery, cluster: &Cluster) -> Result<Vec<u8>, Output> {
+pub(super) fn details(
+    query: &DetailQuery,
+    cluster: &Cluster,
+    around: &QueryContext<'_>,
+) -> Result<Vec<u8>, Output> {
     let job = job(cluster, query.job_uuid.into())?;
     let added = &job.added;
     let retried = added.retried.ranges(0..proto::limits::TASKS_PER_JOB).take(RETRIED_RANGES + 1);
@@ -75,6 +77,9 @@ pub(super) fn details(query: &DetailQuery, cluster: &Cluster) -> Result<Vec<u8>,
         let workers = cluster.nodes.workers().filter(|it| !it.is_unresponsive);
         details.largest_memory_bytes =
             workers.map(|it| it.registration.capacity_bytes).max().unwrap_or(0);
+    }
+    if !around.may_read(cluster, query.job_uuid.into()) {
+        return Ok(encode(&details, &[b"", b"", b"", retried, overtaken]));
     }
     Ok(encode(&details, &[&added.labels, added.trouble.as_bytes(), noticed, retried, overtaken]))
 }

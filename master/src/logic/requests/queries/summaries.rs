@@ -13,7 +13,6 @@ use proto::wire::bytes_of;
 
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::work::job_status::job_status;
 use crate::logic::requests::query_context::{
     ANSWER_RECORDS, ANSWER_STEPS, QueryContext, job, limit,
 };
@@ -36,12 +35,12 @@ pub(super) fn search(
         let job = &cluster.jobs[id];
         let is_match = is_wanted(job.state)
             && (owner.is_empty() || job.owner.as_bytes() == owner)
-            && job.name.contains(&*name);
+            && (name.is_empty() || job.name.contains(&*name) && around.may_read(cluster, *id));
         if step == ANSWER_STEPS || is_match && statuses.len() == limit(search.limit) {
             next = last;
             break;
         } else if is_match {
-            statuses.push(job_status(cluster, *id, job, (around.running)(*id), around.log_time_us));
+            statuses.push(around.status(cluster, *id, job, &job.name));
         }
         last = index.0;
     }

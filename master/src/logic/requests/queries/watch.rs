@@ -10,7 +10,6 @@ use proto::wire::{bytes_of, items_of};
 
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
-use crate::logic::replicated::work::job_status::job_status;
 use crate::logic::replicated::work::jobs::Job;
 use crate::logic::requests::query_context::{
     ANSWER_BYTES, Answer, QueryContext, list_end, ranges_of,
@@ -35,8 +34,9 @@ pub(super) fn answer(
     let mut news_count = 0;
     for known in watched {
         let Some(news) = news(known, cluster, around) else { continue };
-        let copies =
-            if watch.takes_copies == 1 { Some(copies(known, cluster, around)) } else { None };
+        let takes_copies =
+            watch.takes_copies == 1 && around.may_read(cluster, known.job_uuid.into());
+        let copies = takes_copies.then(|| copies(known, cluster, around));
         for record in copies.into_iter().flatten().chain([news]) {
             bytes += record.len();
             records.push(record);
@@ -66,13 +66,16 @@ fn news(known: &WatchedJob, cluster: &Cluster, around: &QueryContext<'_>) -> Opt
     let has_other_counts = known.ended_count != u64::MAX
         && (known.ended_count, known.running_count) != (job.finished_count(), running);
     let has_segments = job.segments.behind(known.position, 0).next().is_some();
-    if !(job.state.is_final() || has_other_counts || has_segments) {
+    let wants_segments = known.position != u64::MAX;
+    let is_private = wants_segments && !around.may_read(cluster, id);
+    if !(job.state.is_final() || has_other_counts || has_segments || is_private) {
         return None;
     }
     let due_us = cluster.kept_until_us(id);
     news.kept_for_us = due_us.map_or(u64::MAX, |due| due.saturating_sub(around.log_time_us));
-    let ranges = if known.position == u64::MAX { Vec::new() } else { advance(job, &mut news) };
-    let status = job_status(cluster, id, job, running, around.log_time_us);
+    news.is_private = is_private.into();
+    let ranges = if wants_segments && !is_private { advance(job, &mut news) } else { Vec::new() };
+    let status = around.status(cluster, id, job, &job.name);
     Some(encode(&news, &[&status, bytes_of(&ranges)]))
 }
 

@@ -18,6 +18,7 @@ const UNLED: u64 = 3;
 fn why(driven: &AppliedCluster, task: Option<u64>) -> (Vec<(Reason, u64, u64, u64)>, u64) {
     let job = &driven.cluster.jobs[&JOB];
     let around = QueryContext {
+        asker: crate::logic::replicated::people::privacy::Asker::ANYBODY,
         running: &|_| 0,
         running_large: &|_| 0,
         is_led: &|group| group != UNLED,

@@ -25,6 +25,7 @@ fn a_search_continues_behind_the_jobs_that_it_has_tested() {
         cluster.jobs_by_index.insert(LogIndex(number), JobId(number.into()));
     }
     let around = QueryContext {
+        asker: crate::logic::replicated::people::privacy::Asker::ANYBODY,
         running: &|_| 0,
         running_large: &|_| 0,
         is_led: &|_| true,

@@ -2,16 +2,18 @@
 
 use proto::ids::LogIndex;
 use proto::messages::job::ListEnd;
+use proto::record::Records;
 
 use super::*;
 use crate::logic::replicated::applying::commands::Write;
+use crate::logic::requests::query_context::ANSWER_RECORDS;
 
 /// Returns the keys of a page, and whether more pages follow.
 fn page(cluster: &Cluster, after: &[u8], limit: usize) -> (Vec<Vec<u8>>, bool) {
-    let mut records = keys(cluster, b"k", after, limit);
+    let mut records = keys(cluster, Reader::All, b"k", after, limit);
     let read = |bytes: &[u8]| {
         let record = Records::of(bytes).next().unwrap().unwrap();
-        let (_, [key, _]) = record.open::<KeyEntry, 2>().unwrap();
+        let (_, [key, ..]) = record.open::<KeyEntry, 3>().unwrap();
         key.to_vec()
     };
     let end = records.pop().unwrap();
