@@ -122,6 +122,10 @@ mistakes! {
     SkippedEvent = "skipped-event" Pipeline "invariant 14",
     /// A master takes another key for the one that lists secrets.
     ForeignSecrets = "foreign-secrets" Pipeline "invariant 15",
+    /// A master takes an admin's key for the one that asks for a job's segments.
+    ForeignSegments = "foreign-segments" Pipeline "a job is private to its owner",
+    /// A worker does not learn whose tasks it gets.
+    MixedSegment = "mixed-segment" Pipeline "no segment has the tasks of two owners",
     /// The masters treat every request as new.
     ForgottenWindow = "forgotten-window" Pipeline "invariant 11",
     /// The masters treat an exclusive claim on a lock as shared.

@@ -25,6 +25,8 @@ use crate::process::id::node_id;
 pub(crate) struct JobPlan {
     /// The job's UUID, which stays the same across restarts.
     pub(crate) job: JobId,
+    /// The owner that it claims. A closed cluster replaces that.
+    pub(crate) owner: &'static str,
     /// The delay between the client's start and the submission.
     pub(crate) after: Duration,
     /// The behaviour of the tasks.
@@ -83,6 +85,7 @@ impl JobPlan {
     pub(crate) fn new(job: JobId, after: Duration, noop: Noop, task_count: u64) -> JobPlan {
         JobPlan {
             job,
+            owner: "",
             after,
             noop,
             retries: 0,
@@ -132,6 +135,7 @@ impl JobPlan {
     pub(crate) fn submission(&self) -> Submission {
         let [memory_bytes, second_memory_bytes] = if self.has_two_sizes { SIZES } else { [0; 2] };
         let description = JobDescription {
+            owner: self.owner.to_owned(),
             memory_bytes,
             is_held: self.has_checkpoints,
             retries: self.retries,

@@ -28,6 +28,7 @@ pub(crate) mod reusing;
 mod rings;
 mod script;
 mod signals;
+mod snooper;
 mod spec;
 pub(crate) mod storage;
 pub(crate) mod storage_jobs;

@@ -17,6 +17,7 @@ pub(crate) mod locks;
 pub(crate) mod names;
 pub(crate) mod order;
 pub(crate) mod preemption;
+pub(crate) mod privacy;
 pub(crate) mod revocations;
 pub(crate) mod secrets;
 pub(crate) mod sizes;

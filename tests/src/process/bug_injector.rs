@@ -5,7 +5,9 @@
 use node::logic::network::Sender;
 use proto::ids::{LogIndex, NodeId};
 use proto::messages::history::EventQuery;
-use proto::messages::job::{JobAccepted, JobCancel, JobQuery, JobSubmit, JobWatch, WatchedJob};
+use proto::messages::job::{
+    JobAccepted, JobCancel, JobQuery, JobSubmit, JobWatch, SegmentQuery, WatchedJob,
+};
 use proto::messages::keyspace::KeyTransaction;
 use proto::messages::lock::LockTake;
 use proto::messages::node::{FeedBatch, FeedItem, LeaseRenew, LeaseReply, RangesUnfinished};
@@ -70,6 +72,10 @@ impl BugInjector {
                 Some(encode(&EventQuery { after_id: query.after_id + 1, ..query }, &parts))
             }
             InjectedBug::ForeignSecrets if record.message_type() == SecretList::TYPE => {
+                sender.permit.as_mut()?.key = key_of(node_id(b'p', 0, 0));
+                None
+            }
+            InjectedBug::ForeignSegments if record.message_type() == SegmentQuery::TYPE => {
                 sender.permit.as_mut()?.key = key_of(node_id(b'p', 0, 0));
                 None
             }

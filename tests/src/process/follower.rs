@@ -1,10 +1,8 @@
-//! A client that follows the events with a cursor, and checks that it misses none. In between it
-//! lists its secrets.
+//! A client that follows the events with a cursor, and checks that it misses none.
 
-use client::logic::session::{Exchange, Session};
+use client::logic::session::{CallId, Exchange, Session};
 use node::logic::network::NetworkEffect;
 use proto::messages::history::{EventEntry, EventList, EventQuery};
-use proto::messages::secret::SecretList;
 use proto::record::{Record, Records, encode};
 use proto::status::EventKind;
 use proto::time::{Duration, Instant};
@@ -19,14 +17,14 @@ const PAGE: u32 = 7;
 
 pub(super) struct Follower {
     cursor: u64,
-    request_count: u64,
+    pub(super) call: Option<CallId>,
     /// The time of the next request, or `None` while one is in flight.
     pub(super) due: Option<Instant>,
 }
 
 impl Follower {
     pub(super) fn beginning(due: Option<Instant>) -> Follower {
-        Follower { cursor: 0, request_count: 0, due }
+        Follower { cursor: 0, call: None, due }
     }
 
     pub(super) fn ask(
@@ -37,13 +35,9 @@ impl Follower {
     ) {
         if self.due.take_if(|due| now >= *due).is_some() {
             let query = EventQuery { after_id: self.cursor, limit: PAGE, ..EventQuery::default() };
-            self.request_count += 1;
-            let request = match self.request_count % 4 {
-                0 => encode(&SecretList::default(), &[]),
-                _ => encode(&query, &[b""]),
-            };
-            let exchange = Exchange::new(request, None).expect("a request");
-            session.ask(now, exchange, INTERVAL.times(30), effects).expect("room");
+            let exchange = Exchange::new(encode(&query, &[b""]), None).expect("a request");
+            self.call =
+                Some(session.ask(now, exchange, INTERVAL.times(30), effects).expect("room"));
         }
     }
 

@@ -4,6 +4,7 @@
 //! The first master bootstraps the cluster. The production logic of the others joins through any
 //! reachable master.
 
+use crate::checkers::privacy::SegmentOwners;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -52,6 +53,7 @@ pub(crate) struct MasterProcess {
     reported_names: (usize, Option<LogIndex>),
     /// The last segment of each job that was reported to the checkers, as of index `listed`.
     reported_segments: BTreeMap<JobId, u64>,
+    segment_owners: SegmentOwners,
     listed: LogIndex,
     /// The applied index after the last step. `snapshot` is the index of the newest snapshot then.
     applied: LogIndex,
@@ -138,6 +140,7 @@ impl MasterProcess {
             reported_access: LogIndex(0),
             reported_names: (0, None),
             reported_segments: BTreeMap::new(),
+            segment_owners: SegmentOwners::default(),
             listed: LogIndex(0),
             applied,
             snapshot,
@@ -215,6 +218,8 @@ impl MasterProcess {
             let reported = self.reported_segments.entry(id).or_default();
             for segment in job.segments.behind(*reported, 0) {
                 new.push(segment.file);
+                let listed = self.segment_owners.listed(segment.file, &job.owner);
+                requests.extend(listed.err().map(|it| Request::Note(Observation::Broken(it))));
                 *reported = segment.number;
             }
         }

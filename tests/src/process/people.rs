@@ -1,5 +1,5 @@
-//! Two people of a closed cluster. `p2` writes a key again and again, and tries to cancel the jobs
-//! of others. `p1` is an admin, and revokes a worker and then `p2`, each at some time.
+//! Two people of a closed cluster. `p2` writes a key again and again, and tries to cancel and read the
+//! jobs of others. `p1` is an admin, and revokes a worker and then `p2`, each at some time.
 
 use client::logic::answers::Answer;
 use client::logic::client::{Client, Done};
@@ -18,11 +18,12 @@ use super::events::{Event, Observation, Queue, Request};
 use super::follower::Follower;
 use super::id::node_id;
 use super::jobs::{LINKS, deliver_to_client, edge_of};
+use super::snooper::Snooper;
 use super::spec::{Start, masters};
 use super::tier::Tier;
 use crate::access::{key_of, revoked_worker};
+use crate::checkers::check;
 use crate::checkers::revocations::ACCESS;
-use crate::checkers::{check, secrets};
 use crate::random::span;
 use crate::report::Counter;
 
@@ -36,8 +37,9 @@ pub(crate) struct PersonClient {
     edge: Edge,
     logic: Client,
     is_admin: bool,
-    /// `p2` also follows the events.
+    /// `p1` also follows the events, all of which only an admin sees.
     follower: Follower,
+    snooper: Snooper,
     /// Until the admin has revoked the worker: the pause between that and the revocation of `p2`.
     second_wait: Option<Duration>,
     /// The time and the content of the next request, or `None` while one is in flight.
@@ -61,7 +63,8 @@ impl PersonClient {
             edge: edge_of(node_id(b'p', place, start.life << 16), 1, start.limits),
             logic: Client::new(LINKS, masters(start.member_count), rng),
             is_admin,
-            follower: Follower::beginning((!is_admin).then_some(start.now)),
+            follower: Follower::beginning(is_admin.then_some(start.now)),
+            snooper: Snooper::beginning((!is_admin).then_some(start.now)),
             second_wait: Some(second_wait),
             next: Some((start.now + wait, write())),
             is_finishing: false,
@@ -104,9 +107,13 @@ impl Tier for PersonClient {
         deliver_to_client(&mut self.edge, &mut self.logic, now, &event, &mut effects);
         self.is_finishing |= matches!(event, Event::Finish);
         while let Some(replied) = self.logic.session_mut().next_replied() {
-            if !self.is_admin {
+            if !self.is_admin || self.follower.call == Some(replied.call) {
                 let reply = replied.result.unwrap_or_default();
-                let taken = secrets::check_reply("p2", &reply).and(self.follower.take(now, &reply));
+                let taken = if self.is_admin {
+                    self.follower.take(now, &reply)
+                } else {
+                    self.snooper.take(now, &reply)
+                };
                 requests.extend(taken.err().map(|it| Request::Note(Observation::Broken(it))));
                 continue;
             }
@@ -143,16 +150,24 @@ impl Tier for PersonClient {
         }
         self.follower.due.take_if(|_| self.is_finishing);
         self.follower.ask(now, self.logic.session_mut(), &mut effects);
+        self.snooper.due.take_if(|_| self.is_finishing);
+        self.snooper.ask(now, self.logic.session_mut(), &mut effects);
         effects.into_iter().for_each(|effect| self.edge.perform(now, effect, requests));
         self.now = now;
     }
 
     fn next_deadline(&self) -> Option<Instant> {
         let own = self.next.as_ref().map(|(due, _)| *due);
-        [own, self.follower.due, self.logic.next_deadline(self.now), self.edge.next_deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            own,
+            self.follower.due,
+            self.snooper.due,
+            self.logic.next_deadline(self.now),
+            self.edge.next_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     fn check_invariants(&self) {

@@ -3,6 +3,7 @@
 //! The witness tracks dispatches from ended epochs to detect a worker that obeys one (invariant 6).
 //! For injected bugs, it also alters incoming records and forges early replies.
 
+use proto::description::FullDescription;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -76,6 +77,13 @@ impl Witness {
                     self.epoch = self.epoch.max(Epoch(reply.epoch));
                 }
                 None
+            }
+            WorkerRequest::TYPE if self.planted == Some(InjectedBug::MixedSegment) => {
+                let (request, [program, files, description]) =
+                    record.open::<WorkerRequest, 3>().ok()?;
+                let mut full = FullDescription::decode(description).ok()?;
+                full.description.owner.clear();
+                Some(encode(&request, &[program, files, &full.encode().ok()?]))
             }
             WorkerRequest::TYPE => self.is_dispatched(record, holds),
             WorkerStatusReply::TYPE => {

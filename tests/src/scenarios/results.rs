@@ -310,3 +310,30 @@ pub fn urgent_tasks_preempt(mistake: Option<InjectedBug>) -> ScenarioResult {
     mistake.into_iter().for_each(|it| world.plant(it));
     tell(world, Box::new(|_, _| {}))
 }
+
+/// The tasks of two owners end side by side on one worker, while the leading master dies.
+#[must_use]
+pub fn two_owners_share_a_worker(mistake: Option<InjectedBug>) -> ScenarioResult {
+    let plan = job(60, ms(300));
+    let hers = JobPlan { owner: "anna", noop: Noop { output_bytes: 100, ..plan.noop }, ..plan };
+    // Without outputs, his tasks get only segments of accounting.
+    let his = JobPlan { job: SECOND_JOB, owner: "bob", ..job(60, ms(300)) };
+    let third = JobPlan { job: JobId(SECOND_JOB.0 + 1), owner: "bob", ..hers.clone() };
+    let mut specs = cast(&[4], vec![hers, his, third]);
+    specs.extend([0, 1].map(|place| ProcessSpec::Storage { place, after: Duration::ZERO }));
+    let mut world = stage(specs);
+    mistake.into_iter().for_each(|it| world.plant(it));
+    let mut report_count = 0;
+    tell(
+        world,
+        Box::new(move |scene, turn| {
+            if arrives::<WorkerStatus>(scene).is_some() && scene.leads(scene.at) {
+                report_count += 1;
+                if report_count == 20 {
+                    turn.fact("the leader died");
+                    turn.kill(scene, scene.at, ms(5_000));
+                }
+            }
+        }),
+    )
+}

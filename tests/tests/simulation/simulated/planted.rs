@@ -66,6 +66,10 @@ fn bugs_about_long_tasks_retries_and_bad_machines_are_found_by_their_stories() {
             InjectedBug::CostlyPreemption,
             results::urgent_tasks_preempt(Some(InjectedBug::CostlyPreemption)),
         ),
+        (
+            InjectedBug::MixedSegment,
+            results::two_owners_share_a_worker(Some(InjectedBug::MixedSegment)),
+        ),
         (passed, results::a_follower_passes_failed_tasks(Some(passed))),
         (duplicate, machines::two_attempts_end(Some(duplicate))),
         (
@@ -104,7 +108,7 @@ macro_rules! found {
             all.extend([InjectedBug::HastyTakeover, InjectedBug::KilledElder, InjectedBug::BlindRetry]);
             all.extend([InjectedBug::NoIntroduction, InjectedBug::ShiftedRetry, InjectedBug::PassedFailure]);
             all.extend([InjectedBug::LostDelay, InjectedBug::GreedyPreemption, InjectedBug::CostlyPreemption]);
-            all.push(InjectedBug::UnreportedStop);
+            all.extend([InjectedBug::UnreportedStop, InjectedBug::MixedSegment]);
             // The seeds need too long for these.
             all.extend([InjectedBug::UnheardSignal, InjectedBug::DuplicateCompletion]);
             assert!(InjectedBug::ALL.iter().all(|mistake| all.contains(mistake)));
@@ -146,6 +150,7 @@ found! {
     two_writers_that_hold_one_lock_are_found SharedLock 2;
     a_master_that_skips_an_event_is_found SkippedEvent 19;
     a_master_that_lists_the_secrets_of_another_is_found ForeignSecrets 19;
+    a_master_that_lists_the_segments_of_another_is_found ForeignSegments 19;
     masters_that_ignore_whose_job_it_is_are_found IgnoredOwner 19;
     masters_that_cancel_other_tasks_are_found ShiftedCancellation 7;
     masters_that_serve_a_revoked_key_are_found IgnoredRevocation 19;

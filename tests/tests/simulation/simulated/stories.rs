@@ -141,6 +141,19 @@ fn a_job_begins_soon_after_the_cancelled_tasks_before_it_have_stopped() {
 }
 
 #[test]
+fn two_owners_share_no_segment_through_a_failover() {
+    let reported = results::two_owners_share_a_worker(None);
+    happened(&reported, &["the leader died"]);
+    assert!(
+        reported
+            .end()
+            .jobs
+            .values()
+            .all(|job| job.state == JobState::Done && !job.segments.is_empty())
+    );
+}
+
+#[test]
 fn a_retry_waits_for_its_delay() {
     let reported = results::retries_wait(None);
     happened(&reported, &[]);
