@@ -3,4 +3,5 @@
 pub(crate) mod addresses;
 pub(crate) mod closed;
 pub(crate) mod owners;
+pub(crate) mod privacy;
 pub(crate) mod secrets;

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 
 use cluster_tests::wait::until;
 use node::keys::{KeyFile, KeyPair, NODE_FILE};
-use proto::access::{PublicKey, with_key};
+use proto::access::{PublicKey, key_of, with_key, without_key};
 use proto::time::Duration;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use serde_json::Value;
@@ -113,6 +113,12 @@ pub(crate) struct Port {
 }
 
 impl Port {
+    /// Returns the way to a node of a closed cluster, whose address names its key.
+    pub(crate) fn with_key(address: &str, own: KeyPair) -> Port {
+        let server = key_of(address).expect("an address with a key");
+        Port { address: without_key(address).to_owned(), keys: Some((own, server)) }
+    }
+
     /// Passes the address to a program, with the node's key, and the admin's key in `SECRET_KEY`.
     pub(crate) fn pass_to(&self, program: &mut Command) {
         let Some((own, server)) = &self.keys else {
@@ -210,6 +216,7 @@ impl Cluster {
             .env("XDG_CONFIG_HOME", self.home.path().join("config"))
             .env("XDG_CACHE_HOME", self.home.path().join("cache"))
             .env("REMUDA_SEARCH_ROOT", self.home.path())
+            .env("_REMUDA_USER_RECORDS", self.home.path().join("userdb"))
             .env_remove("REMUDA_CLUSTER")
             .env_remove("COLUMNS")
             .stdin(Stdio::null());

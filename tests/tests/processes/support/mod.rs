@@ -8,6 +8,7 @@ pub(crate) mod http;
 pub(crate) mod islands;
 pub(crate) mod lab;
 pub(crate) mod namespaces;
+pub(crate) mod outsider;
 pub(crate) mod ports;
 pub(crate) mod register_history;
 pub(crate) mod shell;

@@ -7,6 +7,7 @@ use proto::messages::job::JobSubmit;
 use proto::messages::session::Hello;
 use proto::record::{encode, set_request_id, stamp};
 use proto::status::{ProgramKind, Role};
+use proto::time::Duration;
 
 use crate::support::cluster::Port;
 
@@ -64,6 +65,12 @@ impl RawClient {
     #[track_caller]
     pub(crate) fn send_frame(&self, frame: Vec<u8>) {
         self.socket.send(frame, 0).expect("the node takes frames");
+    }
+
+    /// Waits for a frame.
+    pub(crate) fn receive_within(&self, timeout: Duration) -> Option<Vec<u8>> {
+        let milliseconds = i64::try_from(timeout.0 / 1_000).expect("a short wait");
+        self.socket.poll(zmq::POLLIN, milliseconds).ok().and_then(|_| self.receive())
     }
 
     /// Returns a received frame, if any, without blocking.
