@@ -9,5 +9,5 @@ tiers:
   balancer: [replicas, volume]
   storage: [replicas, volume]
   gateway: [replicas, volume, serviceType, url, tlsSecret]
-  worker: [replicas, cpus, image, mount]
+  worker: [replicas, cpus, image, mount, separatePeople]
   poolPod: []

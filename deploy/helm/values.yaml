@@ -49,6 +49,9 @@ worker:
   # True makes all workers privileged and root. They then mount inputs instead of copying them, limit
   # tasks with cgroups, and run them as another user.
   mount: false
+  # True makes all workers root without privileges, so that they run each person's tasks as another user.
+  # A person who is no admin needs this, `mount`, or `remuda cluster setting members_read_all 1`.
+  separatePeople: false
 
 # The pod of each pool itself, with the settings of a tier. It runs where the balancers do.
 poolPod: {}

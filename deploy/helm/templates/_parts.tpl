@@ -38,15 +38,20 @@ root, the tier's values, the key and the defaults. */}}
 {{- set $spec "enableServiceLinks" false | toYaml }}
 {{- end }}
 
-{{/* Takes the root, the tier's values, its fixed mounts, and true for a privileged container. */}}
+{{/* Takes the root, the tier's values, its fixed mounts, and for a worker the values of all workers. */}}
 {{- define "remuda.container" -}}
 {{- $root := index . 0 }}{{ $own := index . 1 }}
 {{- $security := fromYaml "{runAsNonRoot: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}, seccompProfile: {type: RuntimeDefault}}" }}
 {{- $user := $root.Values.anyUser | default false | ternary dict (dict "runAsUser" 10001 "runAsGroup" 10001) }}
 {{- $ofPod := include "remuda.merged" (list $root $own "podSecurityContext" $user) | fromJson }}
 {{- range $name, $value := pick $ofPod "runAsUser" "runAsGroup" "runAsNonRoot" "seccompProfile" }}{{ $_ := set $security $name $value }}{{ end -}}
+{{- $worker := index . 3 | default dict }}
+{{- if $worker.separatePeople }}
+{{- $security = merge (fromYaml "{runAsUser: 0, capabilities: {add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETUID]}}") (omit $security "runAsUser") }}
+{{- $_ := set $security "runAsNonRoot" false }}
+{{- end -}}
 imagePullPolicy: {{ $root.Values.imagePullPolicy }}
-securityContext: {{ if index . 3 }}{privileged: true, runAsUser: 0, runAsNonRoot: false}{{ else }}{{ include "remuda.merged" (list $root $own "securityContext" $security) }}{{ end }}
+securityContext: {{ if $worker.mount }}{privileged: true, runAsUser: 0, runAsNonRoot: false}{{ else }}{{ include "remuda.merged" (list $root $own "securityContext" $security) }}{{ end }}
 {{- with concat (index . 2) ($own.extraVolumeMounts | default list) }}
 volumeMounts: {{ toJson . }}
 {{- end }}

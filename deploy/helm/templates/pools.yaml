@@ -7,7 +7,7 @@ spec:
       {{- include "remuda.pod" (list $root $own dict) | nindent 6 }}
       containers:
       - name: worker
-        {{- include "remuda.container" (list $root $own list $root.Values.worker.mount) | nindent 8 }}
+        {{- include "remuda.container" (list $root $own list $root.Values.worker) | nindent 8 }}
         {{- with $own.env }}
         env:
         {{- include "remuda.ownEnv" . | nindent 8 }}

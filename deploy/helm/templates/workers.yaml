@@ -14,7 +14,7 @@ spec:
       - name: worker
         image: {{ include "remuda.image" (list $ .Values.worker.image) | quote }}
         command: [remuda, serve, worker, --wait, --allocation, fixed]
-        {{- include "remuda.container" (list $ .Values.worker list .Values.worker.mount) | nindent 8 }}
+        {{- include "remuda.container" (list $ .Values.worker list .Values.worker) | nindent 8 }}
         resources: {{ toJson .Values.worker.resources }}
         env:
         {{- include "remuda.env" (list $ "worker" 7301) | nindent 8 }}
