@@ -46,7 +46,7 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
     )
     share_credentials: bool = field(
         default=False,
-        metadata={"help": "Put credentials into jobs. Every member of the cluster can read them."},
+        metadata={"help": "Put credentials into jobs. They keep them, and admins can read them."},
     )
 
 

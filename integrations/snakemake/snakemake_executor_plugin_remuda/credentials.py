@@ -1,4 +1,4 @@
-"""Keeps credentials out of jobs, which every member of the cluster can read."""
+"""Keeps credentials out of jobs, which keep them where the cluster's admins can read them."""
 
 import dataclasses
 import re
@@ -53,7 +53,7 @@ def refuse(workflow: Any, variables: dict[str, str], command: str) -> None:
     if found:
         raise WorkflowError(
             f"The job would hold credentials: {', '.join(sorted(found))}. "
-            "Every member of the cluster can read a job.\n"
+            "It would keep them, and the cluster's admins can read it.\n"
             "hint: add --remuda-share-credentials to send them anyway"
         )
 
