@@ -4,12 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::logic::answers::NodeSummary;
+use cluster_tests::wait::until;
 use node::keys::KeyPair;
 use proto::access::may_send;
 use proto::catalogue::MESSAGES;
 use proto::ids::NodeId;
 use proto::layout::{GenericMessage, Layout};
 use proto::messages::file::{BlockContent, BlockGet};
+use proto::messages::running::FilesPull;
 use proto::messages::session::{Hello, Ping, Pong};
 use proto::record::{Message, Record, Records, encode};
 use proto::status::{KeyRole, Role};
@@ -105,6 +107,21 @@ impl Outsider {
         let receivers =
             self.connections.iter_mut().filter(|(role, _)| [role.name(), "any"].contains(&tier));
         for (_, connection) in receivers {
+            // A worker drops these while too many are in progress, and expects their sender to repeat them.
+            if records.first().is_some_and(|record| record[0] == FilesPull::TYPE) {
+                for record in records {
+                    self.request += 1;
+                    until("the answer to a files_pull", LONG, || {
+                        connection.send(record.clone(), self.request);
+                        let mut frames = std::iter::from_fn(|| connection.receive_within(QUIET));
+                        frames.find(|frame| {
+                            self.findings.read(frame);
+                            Records::of(frame).flatten().any(|it| it.request_id().0 == self.request)
+                        })
+                    });
+                }
+                continue;
+            }
             for window in records.chunks(WINDOW) {
                 for record in window.iter().cloned().chain([encode(&Ping::default(), &[])]) {
                     self.request += 1;
