@@ -68,7 +68,8 @@ impl Outsider {
 
     /// Goes on until nothing new appears. With `makes_changes`, it also sends the requests that change things.
     pub(crate) fn search(mut self, makes_changes: bool) -> Findings {
-        let (mut asked, mut tried) = (BTreeSet::new(), BTreeSet::new());
+        let mut asked = BTreeSet::new();
+        let mut tried = BTreeSet::new();
         loop {
             let jobs = &self.findings.jobs - &asked;
             let addresses = &self.findings.addresses - &tried;
