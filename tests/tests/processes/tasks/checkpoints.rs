@@ -71,8 +71,9 @@ fn a_task_gets_its_whole_grace_period_before_its_worker_ends() {
 
 #[test]
 fn a_save_after_sigterm_counts_if_the_worker_is_signalled_later() {
+    // The worker passes its signal on. If that ran the trap again, its save would rightly keep "dropped".
     let script = r#"chmod 777 .; remuda submit --checkpoint 1h --time-request 1s --env HERE=$PWD -- sh -c 'cat told && exit
-            trap "echo warned >told; remuda checkpoint; echo dropped; kill $(cat $HERE/worker); exit 143" TERM
+            trap "trap : TERM; echo warned >told; remuda checkpoint; echo dropped; kill $(cat $HERE/worker); exit 143" TERM
             echo $$ >$HERE/task; while :; do sleep 0.1; done' >&2
         serve() { REMUDA_NODE_DATA=own$1 REMUDA_WORKER_USER=$(id -u) exec remuda serve worker --cluster .remuda 2>>log; }
         mkfifo worker task; serve 1 & first=$!; trap 'kill $(jobs -p); wait' EXIT
