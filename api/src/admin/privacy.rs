@@ -7,8 +7,9 @@ use crate::error::{Error, Result};
 
 /// Refuses the first person who is no admin while the cluster has such workers.
 pub fn refuse_idling(client: &Client, person: &str) -> Result<()> {
+    let caller = client.caller("")?;
     // The masters refuse anybody else for a better reason.
-    if !client.is_private()? || !client.caller("")?.is_admin {
+    if !caller.is_private || !caller.is_admin {
         return Ok(());
     }
     let roster = client.roster()?;

@@ -147,12 +147,13 @@ impl Job {
     fn checkpoint_notes(&self, draft: &RetryDraft) -> Result<Vec<Sentence>> {
         let client = self.client();
         let notes = client.checkpoint_notes(self.id, draft)?;
-        // In a private cluster, a retry stays with the owner.
-        if notes.is_empty() || client.credentials().is_none() || client.is_private()? {
+        if notes.is_empty() || client.credentials().is_none() {
             return Ok(notes);
         }
+        let caller = client.caller("")?;
         let owner = self.summary()?.owner;
-        if client.caller(&client::owner::of_this_process())?.name == owner {
+        // In a private cluster, a retry stays with the owner.
+        if caller.is_private || caller.name == owner {
             return Ok(notes);
         }
         Ok(vec![format!(

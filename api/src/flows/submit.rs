@@ -227,11 +227,12 @@ impl CheckedFlow {
     /// A new run reuses and ends the earlier ones, so they must be the same person's.
     fn refuse_runs_of_another(&self, cluster: &Cluster) -> Result<()> {
         let client = cluster.client();
-        if !client.is_private()? {
+        let caller = client.caller("")?;
+        if !caller.is_private {
             return Ok(());
         }
         let is_foreign = match client.name(&self.project.stored_name()) {
-            Ok(named) => !named.owner.is_empty() && named.owner != cluster.own_name()?,
+            Ok(named) => !named.owner.is_empty() && named.owner != caller.name,
             Err(error) => error.is_private(),
         };
         if is_foreign {

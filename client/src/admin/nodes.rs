@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::access::MEMBERS_READ_ALL_KEY;
 use proto::access::PublicKey;
 use proto::ids::{ClusterId, Incarnation, LogIndex, NodeId};
 use proto::messages::access::{KeyOffer, KeyRequest};
@@ -260,14 +259,6 @@ impl Client {
             found.workers.extend(workers.into_iter().map(NodeId::from));
         }
         Ok(found)
-    }
-
-    /// Returns false for an open cluster, and for one with `members_read_all`.
-    pub fn is_private(&self) -> Result<bool, ClientError> {
-        if self.credentials().is_none() {
-            return Ok(false);
-        }
-        Ok(self.setting(MEMBERS_READ_ALL_KEY)?.unwrap_or(0) == 0)
     }
 
     /// Returns the value of one of the masters' settings, if it has been set.

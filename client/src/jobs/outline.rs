@@ -20,10 +20,12 @@ pub struct Outline {
 impl Client {
     /// Fails for a job that is private to somebody else. A worker that refuses looks like one without the task.
     pub fn refuse_private(&self, job: JobId) -> Result<(), ClientError> {
-        if self.credentials().is_some() && self.outline(job)?.is_private {
-            return Err(ClientError::private(job));
-        }
-        Ok(())
+        if self.is_private_job(job)? { Err(ClientError::private(job)) } else { Ok(()) }
+    }
+
+    /// Returns true for a job that is private to somebody else.
+    pub(crate) fn is_private_job(&self, job: JobId) -> Result<bool, ClientError> {
+        Ok(self.credentials().is_some() && self.outline(job)?.is_private)
     }
 
     /// Works like [`Client::describe_fully`], also for a job that is private to somebody else.

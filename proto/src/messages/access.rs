@@ -101,6 +101,10 @@ message! {
     AccessQuery {
         /// The reply must come from a state at least as new as this log index.
         seen_index: u64,
+        later {
+            /// The only key to list; zero for all.
+            public_key: [u8; 32],
+        }
     }
 }
 
@@ -127,6 +131,10 @@ message! {
         name_length: u64,
         /// Bytes of `inviter`.
         inviter_length: u64,
+        later {
+            /// 1 if the masters keep each person's data from the other members.
+            is_private: u8,
+        }
     }
     parts {
         /// The name of the person, or of a personal worker's owner.

@@ -107,8 +107,9 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     if let Some((name, cluster)) = named {
         output::notes(Code::Upload, cluster.replacement_note(name));
         if !flags.shared && cluster.client().name(name).is_ok_and(|it| it.is_shared) {
-            let text =
-                format!("name:{name} is still shared with all members; `remuda rm` ends that");
+            let text = format!(
+                "name:{name} is still shared with all members; `remuda rm` or `undo` ends that"
+            );
             output::note(Code::Security, &text);
         }
     } else {

@@ -50,10 +50,7 @@ impl Client {
     }
 
     fn versions_of_first(&self, whole: &WholeJob) -> Result<Vec<u32>, ClientError> {
-        if whole.has_retries()
-            && self.credentials().is_some()
-            && self.outline(whole.id())?.is_private
-        {
+        if whole.has_retries() && self.is_private_job(whole.id())? {
             return Ok(vec![1; whole.parts().len()]);
         }
         let mut versions = Vec::new();

@@ -1,14 +1,14 @@
 //! Test helpers: a cluster with one worker, and builders for submissions and reports.
 
-use proto::access::PublicKey;
-use proto::wire::{WireUuid, bytes_of};
 use std::ops::Range;
 
+use proto::access::PublicKey;
 use proto::description::{JobDescription, Noop, Runtime};
 use proto::ids::{FileId, Incarnation, JobId, LogIndex, NodeId, RequestId};
 use proto::messages::job::JobSubmit;
 use proto::record::encode;
 use proto::status::{Cause, ProgramKind, Role, TaskState};
+use proto::wire::{WireUuid, bytes_of};
 
 use super::cluster::Cluster;
 use crate::logic::replicated::applying::commands::{

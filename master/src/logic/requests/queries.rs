@@ -147,7 +147,9 @@ pub(crate) fn answer(
             vec![segments(cluster, id, job(cluster, id)?, query.after, query.fold)]
         }
         KeyRange::TYPE => keys::answer(record, cluster, reader)?,
-        AccessQuery::TYPE => listing(cluster, cluster.access_entries(around.log_time_us)),
+        AccessQuery::TYPE => {
+            listing(cluster, cluster.access_entries(&record.read()?, around.log_time_us))
+        }
         TokenQuery::TYPE => {
             let entry = |(key, it, _)| cluster.access_entry(key, it, around.log_time_us);
             listing(cluster, cluster.valid_tokens().map(entry).collect())

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use proto::access::{OwnerId, PublicKey, may_send};
 use proto::ids::{JobId, LogIndex};
-use proto::messages::access::AccessEntry;
+use proto::messages::access::{AccessEntry, AccessQuery};
 use proto::messages::node::RingChange;
 use proto::messages::owner::{OwnerEntry, OwnerShares, ShareItem};
 use proto::name;
@@ -16,6 +16,7 @@ use proto::status::Role;
 use proto::wire::{WireUuid, bytes_of};
 
 use super::access::{Actor, Key, Person, Privacy, not_allowed};
+use super::privacy::whose;
 use crate::logic::replicated::applying::commands::{ClientChange, Write};
 use crate::logic::replicated::applying::output::Output;
 use crate::logic::replicated::cluster::Cluster;
@@ -82,8 +83,7 @@ impl Cluster {
                 Ok(())
             };
         };
-        let owner = Some(self.owner_of_name(name)).filter(|owner| !owner.is_empty());
-        let owner = owner.unwrap_or("the admins");
+        let owner = whose(self.owner_of_name(name));
         if self.has_name(name) && owner != actor.name && !actor.is_admin() {
             let name = String::from_utf8_lossy(name);
             return Err(not_allowed(format!(
@@ -190,9 +190,13 @@ impl Cluster {
         owners.into_iter().map(entry).collect()
     }
 
-    /// Encodes an `access_entry` for each key.
-    pub(crate) fn access_entries(&self, log_time_us: u64) -> Vec<Vec<u8>> {
-        self.access.keys.iter().map(|(key, it)| self.access_entry(*key, it, log_time_us)).collect()
+    /// Encodes an `access_entry` for each key that is asked for.
+    pub(crate) fn access_entries(&self, query: &AccessQuery, log_time_us: u64) -> Vec<Vec<u8>> {
+        let only = PublicKey(query.public_key);
+        let keys = &self.access.keys;
+        let asked =
+            if only == PublicKey::default() { keys.range(..) } else { keys.range(only..=only) };
+        asked.map(|(key, it)| self.access_entry(*key, it, log_time_us)).collect()
     }
 
     pub(crate) fn access_entry(&self, key: PublicKey, it: &Key, log_time_us: u64) -> Vec<u8> {
@@ -210,6 +214,7 @@ impl Cluster {
             age_us: self.history.elapsed_us(it.since_us, log_time_us),
             left_us,
             use_count,
+            is_private: self.is_private().into(),
             ..AccessEntry::default()
         };
         encode(&entry, &[it.name.as_bytes(), it.inviter.as_bytes()])

@@ -34,7 +34,7 @@ impl Asker {
 }
 
 /// Names an owner in a refusal.
-fn whose(owner: &str) -> &str {
+pub(super) fn whose(owner: &str) -> &str {
     if owner.is_empty() { "the admins" } else { owner }
 }
 

@@ -3,9 +3,9 @@
 use proto::FORMAT;
 use proto::description::{Input, InputSource, JobDescription, Retry};
 use proto::ids::{FileId, NodeId};
-use proto::messages::access::{AccessInvite, AccessJoin, AccessRevoke};
+use proto::messages::access::{AccessEntry, AccessInvite, AccessJoin, AccessQuery, AccessRevoke};
 use proto::name::Pointer;
-use proto::record::encode;
+use proto::record::{Record, encode};
 use proto::status::KeyRole;
 
 use super::*;
@@ -102,6 +102,11 @@ fn a_job_and_a_name_are_private_unless_all_members_read_all() {
             [(true, true), (true, true), (bob_reads, bob_reads)],
             "{format} {setting:?}"
         );
+        // Clients tell their users what the masters say.
+        let query = AccessQuery { public_key: BOB.0, ..AccessQuery::default() };
+        let [entry] = &driven.cluster.access_entries(&query, 0)[..] else { panic!("one key") };
+        let entry = Record::first(entry).unwrap().read::<AccessEntry>().unwrap();
+        assert_eq!((entry.public_key, entry.is_private == 1), (BOB.0, !bob_reads));
     }
     let refusal = write(&mut closed(FORMAT), BOB, MEMBERS_READ_ALL_KEY, Some(b"1".to_vec()));
     assert_eq!(refusal, Some(ErrorCode::NotAllowed));
