@@ -1,10 +1,10 @@
 //! The checks of `remuda doctor` for a worker: FUSE, cgroups, and a trial task.
 
-use proto::access::OwnerId;
 use std::fs::OpenOptions;
 use std::path::Path;
 
 use node::checks::Finding;
+use proto::access::OwnerId;
 use proto::description::{Input, InputSource, JobDescription, Options, Program, Runtime};
 use proto::ids::{FileId, JobId, NodeId, TaskIndex};
 use proto::segment::OutputContent;

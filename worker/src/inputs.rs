@@ -38,7 +38,6 @@ mod tests;
 mod trees;
 mod view;
 
-use proto::access::OwnerId;
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::io;
@@ -51,6 +50,7 @@ use client::{Client, ResultTree};
 use mount::{CacheAccess, FileOwner};
 use node::clock::Clock;
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use proto::access::OwnerId;
 use proto::description::{Input, InputSource, JobDescription, Program, Runtime};
 use proto::digest::Digest;
 use proto::ids::{Incarnation, JobId};

@@ -4,7 +4,6 @@
 //! The first master bootstraps the cluster. The production logic of the others joins through any
 //! reachable master.
 
-use crate::checkers::privacy::SegmentOwners;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -28,6 +27,7 @@ use super::member::explain;
 use super::spec::{CLUSTER, ProcessSpec, Start, masters};
 use super::tier::Tier;
 use crate::access;
+use crate::checkers::privacy::SegmentOwners;
 use crate::report::{Counter, Report};
 
 /// The folder of the log.

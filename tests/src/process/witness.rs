@@ -3,11 +3,11 @@
 //! The witness tracks dispatches from ended epochs to detect a worker that obeys one (invariant 6).
 //! For injected bugs, it also alters incoming records and forges early replies.
 
-use proto::description::FullDescription;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use node::logic::network::{NetworkEvent, Peer, Sender};
+use proto::description::FullDescription;
 use proto::ids::{Epoch, Incarnation, JobId};
 use proto::messages::file::{BlockPut, BlockStored};
 use proto::messages::node::NodeRegistered;

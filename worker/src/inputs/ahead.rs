@@ -152,8 +152,13 @@ impl Ahead {
         let mut small = Vec::new();
         let mut has_all = true;
         'ranges: for (spec, tasks) in ranges {
-            let user = self.users.entry(self.people.identity_of(spec));
-            let Ok(person) = user.or_insert_with_key(Identity::user) else { continue };
+            let identity = self.people.identity_of(spec);
+            let Ok(person) = self.users.entry(identity.clone()).or_insert_with_key(Identity::user)
+            else {
+                // A user that is missing is looked up again.
+                self.users.remove(&identity);
+                continue;
+            };
             let user = person.as_ref().map(|(user, _)| *user).or(self.inputs.common_user);
             let Ok(prepared) = self.inputs.prepare(spec, user, &|| true, &self.cancel) else {
                 continue;

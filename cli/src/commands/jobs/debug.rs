@@ -1,6 +1,5 @@
 //! `remuda debug`: rebuilds a task on this machine.
 
-use proto::access::OwnerId;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -10,6 +9,7 @@ use std::process::ExitStatus;
 
 use client::Code;
 use node::text::quoted;
+use proto::access::OwnerId;
 use proto::description::Runtime;
 use remuda::blocking::Debugged;
 use terminal::connect::{cluster, find, job_to_read};
