@@ -195,7 +195,7 @@ impl Cluster {
         let only = PublicKey(query.public_key);
         let keys = &self.access.keys;
         let asked =
-            if only == PublicKey::default() { keys.range(..) } else { keys.range(only..=only) };
+            if only == PublicKey::default() { keys.range::<_, PublicKey>(..) } else { keys.range(only..=only) };
         asked.map(|(key, it)| self.access_entry(*key, it, log_time_us)).collect()
     }
 
