@@ -29,7 +29,7 @@ use crate::view::{Entry, LookupResult, Sink, View};
 const BACKGROUND: u16 = 64;
 
 /// The maximum request size, 1 MiB, which is the most that Linux sends.
-const REQUEST_BYTES: u32 = 1 << 20;
+pub(crate) const REQUEST_BYTES: u32 = 1 << 20;
 
 /// The capabilities that speed up the connection if the kernel supports them. The last one lets the
 /// kernel notice that a folder's listing changed.
@@ -99,7 +99,7 @@ impl Sink for ListPlus {
 }
 
 /// Returns the attributes of a negative entry, for a name that will never exist.
-fn nothing() -> FileAttr {
+pub(crate) fn nothing() -> FileAttr {
     FileAttr {
         ino: INodeNo(0),
         size: 0,

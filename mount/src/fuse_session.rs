@@ -11,7 +11,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::error::MountError;
 use crate::mounting;
-use crate::mounting::{MountingError, Visible};
+use crate::mounting::{MountingError, Visible, Writing};
 
 /// A mounted FUSE connection. Dropping it unmounts it.
 pub(crate) struct FuseSession {
@@ -52,9 +52,9 @@ impl FuseSession {
         at: PathBuf,
         threads: usize,
         read_ahead_kib: u32,
-        visible: Visible,
+        (visible, writing): (Visible, Writing),
     ) -> Result<FuseSession, MountError> {
-        let kernel = mounting::mount(&at, visible)?;
+        let kernel = mounting::mount(&at, visible, writing)?;
         let Some(mounted) = mounting::mounted_at(&at) else {
             let why = "it is gone again".to_owned();
             return Err(MountingError::Refused { at, why }.into());

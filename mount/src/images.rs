@@ -109,7 +109,7 @@ impl Images {
             hidden,
             THREADS,
             READ_AHEAD_KIB,
-            mounting::Visible::for_tasks(),
+            (mounting::Visible::for_tasks(), mounting::Writing::Refused),
         )?;
         let builder = Builder::new(Arc::clone(files));
         let trees = Mutex::default();

@@ -11,6 +11,7 @@
 //!   and eviction.
 //! - [`Images`] serves trees as image files on its own connection, and `erofs` mounts them.
 //! - [`Overlay`] lets a task write over its inputs.
+//! - [`mirror`] shows a task of `remuda run` the files of its caller.
 //! - [`Watchdog`] aborts the connections of a frozen process.
 //!
 //! Unlike a daemon, a mount has no single event loop. Several threads receive kernel requests,
@@ -30,6 +31,7 @@ mod fuse;
 mod fuse_session;
 mod images;
 pub mod logic;
+pub mod mirror;
 mod mount;
 mod mounting;
 mod overlay;

@@ -47,7 +47,7 @@ const RESOLVERS: usize = 8;
 const QUEUED: usize = 16_384;
 
 /// The kernel's read-ahead for sequential readers in KiB, equal to its largest request.
-const READ_AHEAD_KIB: u32 = 1_024;
+pub(crate) const READ_AHEAD_KIB: u32 = 1_024;
 
 /// The subfolder of the cache below which trees are mounted.
 const TREES: &str = "trees";
@@ -149,7 +149,13 @@ impl Mount {
             Scope::Cluster => mounting::Visible::ToOwner,
             Scope::AddedJobs => mounting::Visible::for_tasks(),
         };
-        let serving = FuseSession::start(connection, at, config.threads, READ_AHEAD_KIB, visible)?;
+        let serving = FuseSession::start(
+            connection,
+            at,
+            config.threads,
+            READ_AHEAD_KIB,
+            (visible, mounting::Writing::Refused),
+        )?;
         let cache = config.cache.to_owned();
         Ok(Mount {
             view,

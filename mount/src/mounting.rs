@@ -96,12 +96,19 @@ impl Visible {
         if rustix::process::geteuid().is_root() { Visible::ToAll } else { Visible::ToOwner }
     }
 
-    fn options(self) -> &'static str {
-        match self {
-            Visible::ToAll => ",allow_other,default_permissions",
-            Visible::ToOwner => "",
+    fn options(self, writing: Writing) -> &'static str {
+        match (self, writing) {
+            (Visible::ToAll, _) => ",allow_other,default_permissions",
+            (Visible::ToOwner, Writing::Allowed) => ",default_permissions",
+            (Visible::ToOwner, Writing::Refused) => "",
         }
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Writing {
+    Allowed,
+    Refused,
 }
 
 /// Returns all mounts that this process sees.
@@ -200,25 +207,34 @@ fn absolute(at: &Path) -> Result<PathBuf, MountingError> {
 }
 
 /// Mounts a FUSE connection and returns its descriptor. The caller must serve it.
-pub(crate) fn mount(at: &Path, visible: Visible) -> Result<OwnedFd, MountingError> {
+pub(crate) fn mount(
+    at: &Path,
+    visible: Visible,
+    writing: Writing,
+) -> Result<OwnedFd, MountingError> {
     let device = match OpenOptions::new().read(true).write(true).open(DEVICE) {
         Ok(device) => device,
         Err(error) if error.kind() == ErrorKind::NotFound => return Err(MountingError::NoDevice),
         // If we may not open the device, `fusermount3` opens it.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-            return mount_by_helper(at, visible);
+            return mount_by_helper(at, visible, writing);
         }
         Err(error) => return Err(MountingError::Device(error)),
     };
-    match mount_ourselves(&device, at, visible) {
+    match mount_ourselves(&device, at, visible, writing) {
         Ok(()) => Ok(device.into()),
-        Err(rustix::io::Errno::PERM) => mount_by_helper(at, visible),
+        Err(rustix::io::Errno::PERM) => mount_by_helper(at, visible, writing),
         Err(error) => Err(MountingError::Refused { at: at.to_owned(), why: error.to_string() }),
     }
 }
 
-fn mount_ourselves(device: &File, at: &Path, visible: Visible) -> rustix::io::Result<()> {
-    let all = visible.options();
+fn mount_ourselves(
+    device: &File,
+    at: &Path,
+    visible: Visible,
+    writing: Writing,
+) -> rustix::io::Result<()> {
+    let all = visible.options(writing);
     let options = format!(
         "fd={},rootmode=40000,user_id={},group_id={},subtype=remuda{all}",
         device.as_raw_fd(),
@@ -226,15 +242,21 @@ fn mount_ourselves(device: &File, at: &Path, visible: Visible) -> rustix::io::Re
         rustix::process::getgid().as_raw(),
     );
     let options = CString::new(options).map_err(|_| rustix::io::Errno::INVAL)?;
-    let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV;
+    let mut flags = MountFlags::NOSUID | MountFlags::NODEV;
+    flags.set(MountFlags::RDONLY, writing == Writing::Refused);
     rustix::mount::mount("remuda", at, "fuse", flags, options.as_c_str())
 }
 
 /// Mounts through `fusermount3`, which passes the connection's descriptor back over a socket.
-fn mount_by_helper(at: &Path, visible: Visible) -> Result<OwnedFd, MountingError> {
+fn mount_by_helper(
+    at: &Path,
+    visible: Visible,
+    writing: Writing,
+) -> Result<OwnedFd, MountingError> {
     let refused = |why: String| MountingError::Refused { at: at.to_owned(), why };
-    let all = visible.options();
-    let options = format!("ro,nosuid,nodev,fsname=remuda,subtype=remuda{all}");
+    let all = visible.options(writing);
+    let mode = if writing == Writing::Allowed { "rw" } else { "ro" };
+    let options = format!("{mode},nosuid,nodev,fsname=remuda,subtype=remuda{all}");
     let (ours, its) = UnixStream::pair().map_err(|error| refused(error.to_string()))?;
     let child = Command::new("fusermount3")
         .args(["-o", &options, "--"])

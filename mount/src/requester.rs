@@ -98,6 +98,11 @@ impl Requester {
         Requester { thread: is_program.then_some(thread) }
     }
 
+    /// Returns true if it has ended, or is being killed.
+    pub(crate) fn is_gone(self) -> bool {
+        matches!(self.owner(), Owner::Gone)
+    }
+
     /// Counts a failure for the requester's task. Returns false if it must count for all tasks.
     pub(crate) fn take_blame(self, failed: FailedReads) -> bool {
         match self.owner() {

@@ -25,6 +25,7 @@ pub mod files;
 mod keepalive;
 mod kept_port;
 pub mod keys;
+pub mod locale;
 pub mod log;
 pub mod logic;
 pub mod machine;

@@ -51,6 +51,7 @@ use crate::messages::register::{
     RegisterCopied, RegisterCopy, RegisterRead, RegisterSeal, RegisterSealed, RegisterValue,
     RegisterWrite, RegisterWritten,
 };
+use crate::messages::relay::{RelayAnswer, RelayAsk, RelayPoll, RelayQuestion, RelayReply};
 use crate::messages::running::{FilesChunk, FilesPull, JobLimit, RightQuery, TaskRequeue};
 use crate::messages::secret::{SecretEntry, SecretList, SecretQuery, SecretSet};
 use crate::messages::session::{
@@ -316,6 +317,12 @@ catalogue! {
     0xd8 demand_query               DemandQuery              Members  client   -> master: Read => DemandList;
     0xd9 demand_list                DemandList               Members  master   -> client;
     0xda demand_entry               DemandEntry              Members  master   -> client;
+    // The files of a run, which stay on its machine until a task opens them.
+    0xdb relay_ask                  RelayAsk                 Owner    runner   -> master: Read => RelayReply;
+    0xdc relay_reply                RelayReply               Owner    master   -> client;
+    0xdd relay_poll                 RelayPoll                Owner    client   -> master: List => RelayQuestion;
+    0xde relay_question             RelayQuestion            Owner    master   -> client;
+    0xdf relay_answer               RelayAnswer              Owner    client   -> master: Read => Done;
     // Secrets.
     0xe0 secret_set                 SecretSet                Owner    person   -> master: Again => Done;
     0xe1 secret_list                SecretList               Owner    client   -> master: List => SecretEntry;

@@ -54,6 +54,13 @@ pub const REGISTERS_PER_JOB: usize = 64;
 /// The maximum number of named resources of a worker, including its GPUs.
 pub const RESOURCES_PER_WORKER: usize = 16;
 
+/// The largest question and answer that the leader relays.
+pub const RELAY_QUESTION_BYTES: usize = 8 << 10;
+pub const RELAY_ANSWER_BYTES: usize = 32 << 10;
+
+/// How long the leader holds a request to its relay.
+pub const RELAY_HOLD: crate::time::Duration = crate::time::Duration::from_secs(2);
+
 /// The number of requests that a client may have in flight, announced in `hello_reply`.
 pub const CLIENT_WINDOW: u32 = 64;
 

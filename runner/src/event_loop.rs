@@ -11,12 +11,12 @@ mod intake;
 mod live;
 mod results;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use client::{Code, Results};
 use node::clock::Clock;
 use node::stop::Stop;
-use proto::ids::{FileId, JobId};
+use proto::ids::JobId;
 use proto::segment::Output;
 use proto::time::{Duration, Instant};
 use terminal::connect::OrFail;
@@ -26,11 +26,11 @@ use terminal::output::{self, progress::RunBar};
 
 use self::intake::{BATCH_TASKS, Intake};
 use crate::flags::Run;
-use crate::interruption::{UploadWatch, cancel_all};
+use crate::interruption::cancel_all;
 use crate::items::tasks::{Task, Tasks};
 use crate::printer::{Live, Printer, shown};
 use crate::resume::held::HeldStreams;
-use crate::resume::journal::{Journal, Journals, Key};
+use crate::resume::journal::{Journal, Journals, Key, Mark};
 use crate::resume::sharing::Sharing;
 use crate::site::{Kind, Site};
 use crate::tally::Tally;
@@ -52,7 +52,6 @@ pub(crate) struct EventLoop<'a> {
     sharing: Option<Sharing>,
     clock: Clock,
     stop: Stop,
-    upload_watch: UploadWatch,
     results: Results,
     jobs: BTreeMap<JobId, OpenJob>,
     closed_jobs: VecDeque<JobId>,
@@ -69,6 +68,8 @@ pub(crate) struct EventLoop<'a> {
     saves_due: VecDeque<(Instant, u64)>,
     /// The keys of adopted tasks whose files cannot be written.
     unfetched: Vec<Key>,
+    /// The tasks whose changes earlier runs have applied; false if a loss of power may have undone that.
+    marks: HashMap<Mark, bool>,
     is_cancelled: bool,
     live_due: Instant,
     /// The time since which `-k` has waited without room for a further task.
@@ -83,7 +84,7 @@ pub(crate) struct EventLoop<'a> {
 struct OpenJob {
     first_position: u64,
     entry_count: usize,
-    tree: Option<FileId>,
+    has_mirror: bool,
     /// True if an earlier run has submitted it. What it has not done runs again.
     is_adopted: bool,
     has_failures: bool,
@@ -122,7 +123,6 @@ impl<'a> EventLoop<'a> {
     ) -> Result<EventLoop<'a>, Failure> {
         let clock = Clock::start();
         let stop = Stop::on_signals().context(|| "watch for signals".into())?;
-        let upload_watch = UploadWatch::start(&stop, site.cluster.clone());
         let printer = Printer::new(flags.tag, site.local_name());
         Ok(EventLoop {
             flags,
@@ -131,7 +131,6 @@ impl<'a> EventLoop<'a> {
             sharing: None,
             clock,
             stop,
-            upload_watch,
             results: Results::default(),
             jobs: BTreeMap::new(),
             closed_jobs: VecDeque::new(),
@@ -142,6 +141,7 @@ impl<'a> EventLoop<'a> {
             has_gap: false,
             saves_due: VecDeque::new(),
             unfetched: Vec::new(),
+            marks: HashMap::new(),
             is_cancelled: false,
             live_due: clock.now(),
             full_since: None,
@@ -166,14 +166,14 @@ impl<'a> EventLoop<'a> {
         } else if !self.jobs.is_empty() && !self.is_cancelled {
             output::note(
                 Code::Continues,
-                "the submitted tasks go on in the cluster; --resume fetches their results",
+                "the submitted tasks stay in the cluster; --resume goes on with them",
             );
         }
         if self.site.is_local() || self.jobs.is_empty() {
             self.journal.remove_writer();
         }
         ended = ended.and(self.journal.end()).and(journals.remove_needless_copies());
-        let hint = self.site.hint_for_failures();
+        let hint = self.site.conclude();
         drop(self.site);
         if is_reader_gone {
             // Unlike a listing, a run that ends so has left work undone.
@@ -211,7 +211,7 @@ impl<'a> EventLoop<'a> {
         }
         let mut intake = Intake::start(tasks, has_pipe);
         loop {
-            self.run_intake(&mut intake, has_pipe, workers.as_mut())?;
+            self.run_intake(&mut intake, workers.as_mut())?;
             intake.failure.take().map_or(Ok(()), Err)?;
             let returned = self.await_neighbours()?;
             if returned.is_empty() {
@@ -231,18 +231,12 @@ impl<'a> EventLoop<'a> {
     fn run_intake(
         &mut self,
         intake: &mut Intake,
-        has_pipe: bool,
         mut workers: Option<&mut client::Workers<'_>>,
     ) -> Result<(), Failure> {
         while !intake.is_exhausted() && !self.is_stopping() {
-            let count_before = intake.len();
             intake.receive(if self.jobs.is_empty() { PAUSE } else { Duration::ZERO });
-            if has_pipe && intake.len() > count_before {
-                self.site.expect_changes();
-            }
             self.site.recount_slots(self.clock.now());
             let mut batch = intake.take(self.room(intake));
-            self.site.expect_items(intake.has_unread_items());
             // The end of a job is known at once, and that of one of its tasks within two seconds.
             let single_count =
                 if self.flags.halt.is_some() { batch.len().saturating_sub(1) } else { 0 };
@@ -281,7 +275,7 @@ impl<'a> EventLoop<'a> {
             return 0;
         }
         // A task that waits at a worker would start before the news of a failure is here.
-        if self.flags.halt.is_some() {
+        if self.flags.halt.is_some() || self.site.takes_turns() {
             return slot_count.saturating_sub(self.unfinished_count);
         }
         let backlog = match slot_count {
@@ -294,6 +288,9 @@ impl<'a> EventLoop<'a> {
     }
 
     fn submit(&mut self, mut tasks: Vec<Task>, is_last: bool) -> Result<(), Failure> {
+        if let Some(mirror) = self.site.mirror().filter(|_| !tasks.is_empty()) {
+            mirror.grant(&mut tasks, &self.journal)?;
+        }
         for task in tasks.extract_if(.., |task| task.refusal.is_some()) {
             self.tally.add_refused(&shown(&task.label), &task.refusal.unwrap_or_default());
         }
@@ -312,11 +309,9 @@ impl<'a> EventLoop<'a> {
         }
         self.tally.task_count += tasks.len() as u64;
         self.progress.hide();
-        let open_jobs = self.jobs.keys().copied().collect();
-        let sent = self.site.send_mirror(&mut tasks, &self.upload_watch, open_jobs)?;
-        let tree = sent.as_ref().map(|sent| sent.tree);
-        self.site.submit(job, &mut tasks, tree)?;
-        self.follow(job, OpenJob { tree, ..OpenJob::default() }, (0..).zip(tasks).collect());
+        self.site.submit(job, &mut tasks)?;
+        let open = OpenJob { has_mirror: self.site.mirror().is_some(), ..OpenJob::default() };
+        self.follow(job, open, (0..).zip(tasks).collect());
         Ok(())
     }
 
@@ -382,6 +377,7 @@ impl<'a> EventLoop<'a> {
 
     fn check_health(&mut self) -> Result<(), Failure> {
         self.printer.check_reader()?;
+        self.site.mirror().map_or(Ok(()), |mirror| mirror.check())?;
         let Some(oldest) = self.entries.values().next() else { return Ok(()) };
         if let Kind::Local { worker, own } = &mut self.site.kind
             && !own.servers.check().and_then(|()| worker.has_joined(self.site.cluster.client()))?
@@ -449,8 +445,9 @@ impl<'a> EventLoop<'a> {
             self.closed_jobs.extend((!open.has_failures && !self.has_gap).then_some(job));
         }
         self.jobs.remove(&job);
+        self.site.mirror().into_iter().for_each(|mirror| mirror.end(job));
         if self.closed_jobs.len() > KEPT_JOBS
-            && self.tally.unwritten.count + self.tally.hidden.count == 0
+            && self.tally.unwritten.count == 0
             && let Some(oldest) = self.closed_jobs.pop_front()
         {
             // Otherwise it expires by itself.

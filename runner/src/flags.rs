@@ -37,7 +37,7 @@ const NOT_WITH_FILE: [&str; 24] = [
     "in_place",
     "include",
     "allow_missing",
-    "allow_large",
+    "copy",
 ];
 
 const EXAMPLES: &str = "\
@@ -137,16 +137,15 @@ pub struct Run {
     /// The workers share this folder: send and fetch nothing
     #[arg(long, help_heading = CLUSTER)]
     pub(crate) in_place: bool,
-    /// Also send this path, though it is hidden, a venv or elsewhere; a hidden one may come back
-    /// [repeatable]
+    /// Let tasks also use and change this path or pattern [repeatable]
     #[arg(long, value_name = "PATH", help_heading = CLUSTER)]
     pub(crate) include: Vec<PathBuf>,
-    /// Take the results of tasks that miss this unsent name, path or pattern [repeatable]
+    /// Where this name, path or pattern would be refused, tasks get the worker's [repeatable]
     #[arg(long, value_name = "PATH", help_heading = CLUSTER)]
     pub(crate) allow_missing: Vec<PathBuf>,
-    /// Allow sending your home folder, /, or more than 1 GiB or 100,000 files
+    /// Send workers without FUSE all that tasks may change, whether they read it or not
     #[arg(long, help_heading = CLUSTER)]
-    pub(crate) allow_large: bool,
+    pub(crate) copy: bool,
 
     #[command(flatten)]
     pub(crate) limits: Limits,

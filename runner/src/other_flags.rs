@@ -39,7 +39,11 @@ const ADVICE: &[(&str, &str)] = &[
         "--trc --transfer --transferfile --return --cleanup --output --get",
         "leave it out: tasks see this folder, and what they write comes back",
     ),
-    ("--basefile --bf --input", "tasks see this folder; --include PATH sends more to a cluster"),
+    ("--basefile --bf --input", "tasks see this folder; on a cluster, --include PATH opens more"),
+    (
+        "--allow-large",
+        "leave it out: a file is sent when a task opens it; workers without FUSE need --copy",
+    ),
     ("--wd --workdir", "tasks start in this folder; for another, write 'cd FOLDER && work {}'"),
     ("--memfree --memsuspend --load", "--mem and --cpus say what a task needs"),
     ("--delay", "limit the tasks with -j, and put `sleep` into the command"),

@@ -3,16 +3,14 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use client::find::{self, ClusterLookup, FindError};
 use client::private_folder;
 use launch::dev::core_count;
 use launch::private::{OwnServers, OwnWorker};
 use proto::description::{JobDescription, LOCAL_RUN_LABEL, Noop, Options, Runtime};
-use proto::ids::{FileId, JobId};
-use proto::mirror::MirrorReport;
-use proto::segment::Output;
+use proto::ids::JobId;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 use remuda::blocking::Cluster;
@@ -25,23 +23,15 @@ use terminal::output::progress::RemoteBar;
 use crate::command::functions;
 use crate::command::numbers::ARRAY_VARIABLE;
 use crate::flags::Run;
-use crate::interruption::UploadWatch;
 use crate::items::batch;
 use crate::items::sources;
-use crate::items::tasks::{Naming, Task};
-use crate::mirror::allowed_gaps::AllowedGaps;
-use crate::mirror::code::Code;
+use crate::items::tasks::Task;
 use crate::mirror::code_check::{CodeCheck, runs_its_items};
-use crate::mirror::download::Download;
-use crate::mirror::gaps::Gaps;
-use crate::mirror::named::{Named, Source, named_in};
-use crate::mirror::partial_folders;
-use crate::mirror::paths::{is_hidden, relative, typed_path_of};
-use crate::mirror::patterns::matches_of;
-use crate::mirror::program;
+use crate::mirror::grants::Grants;
+use crate::mirror::paths::typed_path_of;
 use crate::mirror::scripts::CommandCode;
-use crate::mirror::selection::Selection;
-use crate::mirror::upload::{NewTree, Upload};
+use crate::mirror::session::Mirror;
+use crate::mirror::{language, program};
 use crate::resume::journal::writers::Writer;
 
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(10);
@@ -52,8 +42,6 @@ const LOCAL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
 
 pub(crate) struct Site<'a> {
     flags: &'a Run,
-    code: &'a CommandCode,
-    pub(crate) folder: PathBuf,
     pub(crate) cluster: Cluster,
     pub(crate) slot_count: usize,
     /// `None` if that number is fixed.
@@ -70,11 +58,7 @@ pub(crate) enum Kind {
         own: OwnServers,
     },
     InPlace,
-    Mirrored {
-        upload: Box<Upload>,
-        download: Box<Download>,
-        allowed_gaps: AllowedGaps,
-    },
+    Mirrored(Box<Mirror>),
 }
 
 /// Returns true for a run inside a task.
@@ -145,6 +129,33 @@ fn variables_of(flags: &Run) -> Result<Vec<(String, OsString)>, Failure> {
     Ok(variables)
 }
 
+/// Returns the variables of the tasks on a cluster. Those of `--env` come last, and count.
+pub(crate) fn variables_on_cluster(flags: &Run) -> Result<Vec<(String, OsString)>, Failure> {
+    // With other owners and inodes, git would read each file again, and write its index.
+    const FOR_GIT: [(&str, &str); 4] = [
+        ("GIT_CONFIG_COUNT", "1"),
+        ("GIT_CONFIG_KEY_0", "core.checkStat"),
+        ("GIT_CONFIG_VALUE_0", "minimal"),
+        ("GIT_OPTIONAL_LOCKS", "0"),
+    ];
+    let own = variables_of(flags)?;
+    let mut all = Vec::new();
+    if has_mirror(flags) {
+        all = language::variables(flags.image.is_some());
+        all.extend(FOR_GIT.map(|(name, value)| (name.to_owned(), value.into())));
+        let has_own_path = flags.image.is_some() || flags.conda.is_some();
+        for name in ["CONDA_PREFIX", "VIRTUAL_ENV"] {
+            all.extend(
+                std::env::var_os(name).filter(|_| !has_own_path).map(|it| (name.into(), it)),
+            );
+        }
+    } else if let Some(typed) = std::env::current_dir().ok().as_deref().and_then(typed_path_of) {
+        all.push(("PWD".to_owned(), typed.into()));
+    }
+    all.retain(|(name, _)| own.iter().all(|(other, _)| other != name));
+    Ok(all.into_iter().chain(own).collect())
+}
+
 /// Returns true if tasks run in a mirror of the current folder.
 pub(crate) fn has_mirror(flags: &Run) -> bool {
     !flags.in_place && cluster_name(flags.cluster.clone()).is_some()
@@ -159,14 +170,11 @@ pub(crate) fn check_for_cluster(
     if cluster_name(flags.cluster.clone()).is_none() {
         return Ok(());
     }
-    let variables = variables_of(flags)?;
-    if has_mirror(flags) {
-        program::refuse_absolute_search(flags, folder, code, &variables)?;
+    let variables = variables_on_cluster(flags)?;
+    CodeCheck::new(flags, &variables).of_command(code)?;
+    if flags.in_place {
+        program::note_own(flags, folder, code, &variables);
     }
-    let check = CodeCheck::new(flags, folder, &variables);
-    check.of_command(code)?;
-    check.of_variables(&variables)?;
-    program::note_own(flags, folder, code, &variables);
     Ok(())
 }
 
@@ -179,20 +187,16 @@ fn count_slots(cluster: &Cluster) -> Result<usize, Failure> {
 impl<'a> Site<'a> {
     pub(crate) fn open(
         flags: &'a Run,
-        code: &'a CommandCode,
+        code: &CommandCode,
         folder: &Path,
     ) -> Result<Site<'a>, Failure> {
         match cluster_name(flags.cluster.clone()) {
             Some(name) => Site::of_cluster(flags, code, folder, &name),
-            None => Site::of_this_machine(flags, code, folder),
+            None => Site::of_this_machine(flags),
         }
     }
 
-    fn of_this_machine(
-        flags: &'a Run,
-        code: &'a CommandCode,
-        folder: &Path,
-    ) -> Result<Site<'a>, Failure> {
+    fn of_this_machine(flags: &'a Run) -> Result<Site<'a>, Failure> {
         let Demands { run_name, cpu_milli_per_task, most_tasks, mut limits } = Demands::of(flags)?;
         if !flags.secret.is_empty() {
             return Err(Failure::usage("--secret needs a cluster")
@@ -214,8 +218,6 @@ impl<'a> Site<'a> {
         limits.resource(format!("{LOCAL_RUN_LABEL}{run_name}"), 1);
         Ok(Site {
             flags,
-            code,
-            folder: folder.to_owned(),
             cluster,
             slot_count: slot_count as usize,
             recount_due: None,
@@ -227,15 +229,12 @@ impl<'a> Site<'a> {
 
     fn of_cluster(
         flags: &'a Run,
-        code: &'a CommandCode,
+        code: &CommandCode,
         folder: &Path,
         name: &str,
     ) -> Result<Site<'a>, Failure> {
         let Demands { run_name, most_tasks, mut limits, .. } = Demands::of(flags)?;
-        let mut variables = variables_of(flags)?;
-        if variables.iter().all(|(name, _)| name != "PWD") {
-            variables.extend(typed_path_of(folder).map(|typed| ("PWD".to_owned(), typed.into())));
-        }
+        let variables = variables_on_cluster(flags)?;
         let cluster = connect::cluster(&ClusterArgs { cluster: Some(name.to_owned()) })?;
         // This also shows within the usual time that the cluster answers.
         let mut slot_count = count_slots(&cluster)?;
@@ -245,22 +244,13 @@ impl<'a> Site<'a> {
         }
         let cluster = cluster.without_timeout();
         let kind = if has_mirror(flags) {
-            mirrored(flags, code, folder, &variables, &cluster, name)?
+            let grants = Grants::of(flags, code, folder, &variables)?;
+            Kind::Mirrored(Mirror::open(cluster.client(), grants, flags.copy)?.into())
         } else {
             Kind::InPlace
         };
         let recount_due = most_tasks.is_none().then(|| Instant(0) + RECOUNT_INTERVAL);
-        Ok(Site {
-            flags,
-            code,
-            folder: folder.to_owned(),
-            cluster,
-            slot_count,
-            recount_due,
-            limits,
-            variables,
-            kind,
-        })
+        Ok(Site { flags, cluster, slot_count, recount_due, limits, variables, kind })
     }
 
     /// Follows the workers that come and go.
@@ -272,37 +262,19 @@ impl<'a> Site<'a> {
         }
     }
 
-    /// Has the folder read again for the next job.
-    pub(crate) fn expect_changes(&mut self) {
-        if let Kind::Mirrored { upload, .. } = &mut self.kind {
-            upload.is_stale = true;
-        }
+    pub(crate) fn mirror(&mut self) -> Option<&mut Mirror> {
+        if let Kind::Mirrored(mirror) = &mut self.kind { Some(mirror) } else { None }
     }
 
-    /// Reads the folder again, before anything is sent. Unlike a refresh, this takes the results of an
-    /// earlier run along, which have just arrived.
-    pub(crate) fn select_again(&mut self) -> Result<(), Failure> {
-        if let Kind::Mirrored { upload, .. } = &mut self.kind {
-            upload.selection = selection_of(self.flags, self.code, &self.folder)?;
-        }
-        Ok(())
-    }
-
-    /// Returns what tasks need to name their paths, if they run in a mirror.
-    pub(crate) fn naming(&self) -> Option<Naming> {
-        let Kind::Mirrored { upload, .. } = &self.kind else { return None };
-        let named = functions::commands_in(&self.variables).flat_map(|command| named_in(&command));
-        Some(Naming {
-            folder: self.folder.clone(),
-            of_functions: named.collect(),
-            of_all_items: upload.read_items.clone(),
-        })
+    /// Returns true if each task must see the files that those before it have left.
+    pub(crate) fn takes_turns(&self) -> bool {
+        matches!(self.kind, Kind::Mirrored(_)) && self.flags.jobs == Some(1)
     }
 
     /// Returns the check for each task, if those on a cluster have code of their own.
     pub(crate) fn check_for_items(&self) -> Option<CodeCheck> {
         (!self.is_local() && runs_its_items(&sources::command_of(self.flags)))
-            .then(|| CodeCheck::new(self.flags, &self.folder, &self.variables))
+            .then(|| CodeCheck::new(self.flags, &self.variables))
     }
 
     /// Returns what executes the tasks, if they write into the folder themselves.
@@ -310,7 +282,7 @@ impl<'a> Site<'a> {
         match &self.kind {
             Kind::Local { worker, .. } => Some(Writer::OwnWorker(worker.name.clone())),
             Kind::InPlace => cluster_name(self.flags.cluster.clone()).map(Writer::Cluster),
-            Kind::Mirrored { .. } => None,
+            Kind::Mirrored(_) => None,
         }
     }
 
@@ -318,7 +290,7 @@ impl<'a> Site<'a> {
     pub(crate) fn local_name(&self) -> Option<&str> {
         match &self.kind {
             Kind::Local { worker, .. } => Some(&worker.name),
-            Kind::InPlace | Kind::Mirrored { .. } => None,
+            Kind::InPlace | Kind::Mirrored(_) => None,
         }
     }
 
@@ -336,95 +308,30 @@ impl<'a> Site<'a> {
         self.flags.limits.settings().words().iter().any(|(flag, _)| flag == name)
     }
 
-    /// Says whether later jobs may send further files.
-    pub(crate) fn expect_items(&mut self, has_further: bool) {
-        if let Kind::Mirrored { upload, .. } = &mut self.kind {
-            upload.has_further_items = has_further;
-        }
-    }
-
-    /// Sends what these tasks must see of this machine, if they run in a mirror. Returns its tree.
-    pub(crate) fn send_mirror(
-        &mut self,
-        tasks: &mut [Task],
-        watch: &UploadWatch,
-        open_jobs: Vec<JobId>,
-    ) -> Result<Option<NewTree>, Failure> {
-        let Kind::Mirrored { upload, download, .. } = &mut self.kind else { return Ok(None) };
-        let mut named = BTreeSet::from_iter(tasks.iter().flat_map(|task| &task.named));
-        named.iter().for_each(|named| download.allow(named));
-        let read_items = std::mem::take(&mut *upload.read_items.lock());
-        named.extend(&read_items);
-        for task in tasks.iter() {
-            download.appends.add_command(&task.words);
-            functions::commands_in(&task.functions)
-                .for_each(|it| download.appends.add_command(&it));
-        }
-        upload.has_respelled_items = tasks.iter().any(|task| task.is_respelled);
-        download.release_trees();
-        let client = self.cluster.client();
-        let send = || upload.tree_with(&named, client, &|path| download.has_brought(path));
-        let tree = watch.during(open_jobs, send)?;
-        upload.partial_folders.extend(partial_folders::find(tasks, &upload.selection));
-        if !tasks.iter().all(Task::fits_row) {
-            return Err(Failure::usage(
-                "a task has items from too many folders that are sent in part",
-            )
-            .hint("--include a folder above them, or give each task fewer items"));
-        }
-        Ok(Some(tree))
-    }
-
-    /// Returns what a done or failed task has missed, except for what the user allows.
-    pub(crate) fn gaps_in(
-        &self,
-        report: &MirrorReport,
-        outputs: &[Output],
-        is_adopted: bool,
-    ) -> Gaps {
-        let Kind::Mirrored { upload, download, allowed_gaps } = &self.kind else {
-            return Gaps::default();
-        };
-        let selection = &upload.selection;
-        // A task of an earlier run must run again with what this one sends.
-        let matters = |path: &Path, is_sent: bool| is_adopted && is_sent || !allowed_gaps.has(path);
-        let mut gaps = Gaps::of(report);
-        gaps.looked_for.retain(|path| {
-            matters(path, selection.entries.contains_key(path))
-                && !download.is_rebuilt(path, outputs)
-        });
-        gaps.listed.retain(|path| matters(path, selection.is_included(path)));
-        gaps.is_incomplete &= !allowed_gaps.has_all;
-        gaps
-    }
-
-    /// Returns a hint for failed tasks, which may have missed their program, or files beside those that were sent.
-    pub(crate) fn hint_for_failures(&self) -> Option<String> {
+    /// Prints the notes of the run's end. Returns a hint for failed tasks, which may have missed their program or files.
+    pub(crate) fn conclude(&self) -> Option<String> {
         match &self.kind {
-            Kind::Mirrored { upload, .. } => upload.hint_for_failures(),
+            Kind::Mirrored(mirror) => mirror.conclude(),
             Kind::Local { .. } => program::hint_for_unknown(self.flags),
             Kind::InPlace => None,
         }
     }
 
-    /// Submits a job, with the tree of its mirror if it has one.
-    pub(crate) fn submit(
-        &self,
-        job: JobId,
-        tasks: &mut [Task],
-        tree: Option<FileId>,
-    ) -> Result<(), Failure> {
+    pub(crate) fn submit(&self, job: JobId, tasks: &mut [Task]) -> Result<(), Failure> {
         if let Kind::Local { own, .. } = &self.kind {
             own.servers.check()?;
         }
         let mut command = self.command_of(tasks)?;
         command.id(job.to_uuid()).in_place();
-        if let Some(tree) = tree {
-            command.mirror(tree, self.folder.components().skip(1).collect::<PathBuf>());
+        if let Kind::Mirrored(mirror) = &self.kind {
+            command.mirror(mirror.plan(&sources::command_of(self.flags)));
         }
         // The notes of a submission are about the defaults of `remuda submit`.
         let checked = Flow::check(&[command], &|| Ok(self.cluster.clone()))?;
         checked.submit(&self.cluster, &mut RemoteBar::default())?;
+        if let Kind::Mirrored(mirror) = &self.kind {
+            mirror.serve(job, tasks.iter_mut().flat_map(|task| task.files.drain(..)).collect())?;
+        }
         Ok(())
     }
 
@@ -448,68 +355,6 @@ impl<'a> Site<'a> {
         }
         Ok(command)
     }
-}
-
-fn mirrored(
-    flags: &Run,
-    code: &CommandCode,
-    folder: &Path,
-    variables: &[(String, OsString)],
-    cluster: &Cluster,
-    cluster_name: &str,
-) -> Result<Kind, Failure> {
-    let selection = selection_of(flags, code, folder)?;
-    let mut download = Download::new(cluster.client(), folder);
-    for named in included(flags, folder) {
-        download.allow(&named);
-        download.hidden_patterns.extend(named.as_pattern_of_hidden());
-    }
-    // The tasks that `--resume` takes over are not submitted again.
-    for command in functions::commands_in(variables).chain([sources::command_of(flags)]) {
-        for named in named_in(&command) {
-            download.allow(&named);
-            download.appends.add_script(&folder.join(&named.path));
-        }
-        download.appends.add_command(&command);
-    }
-    let allowed_gaps = AllowedGaps::of(&flags.allow_missing, folder);
-    Ok(Kind::Mirrored {
-        upload: Upload::new(selection, cluster_name, &allowed_gaps).into(),
-        download: download.into(),
-        allowed_gaps,
-    })
-}
-
-fn selection_of(flags: &Run, code: &CommandCode, folder: &Path) -> Result<Selection, Failure> {
-    let mut selection = Selection::of(folder, flags.allow_large)?;
-    selection.included = included(flags, folder).collect();
-    selection.add_included()?;
-    let typed = code.line();
-    if typed.copies_current_folder() {
-        selection.note_all_unnamed();
-    // A pattern or a script may compute the name of the folder that is copied.
-    } else if typed.copies_folders() && typed.text.contains('*')
-        || code.called().iter().any(Code::copies_folders)
-    {
-        selection.note_unnamed_in_subfolders();
-    }
-    // A hidden path may be named only so that it comes back.
-    let missing =
-        flags.include.iter().zip(&selection.included).filter(|(_, Named { path, .. })| {
-            !path.exists() && !path.iter().any(is_hidden) && matches_of(folder, path).is_empty()
-        });
-    let missing = Vec::from_iter(missing.map(|(typed, _)| format!("{typed:?} (does not exist)")));
-    selection.left_out.extend(missing);
-    Ok(selection)
-}
-
-fn included(flags: &Run, folder: &Path) -> impl Iterator<Item = Named> {
-    flags.include.iter().map(|path| {
-        let path = if path.is_absolute() { relative(path, folder) } else { path.clone() };
-        // It may be a pattern in quotes.
-        let source = if path.exists() { Source::Value } else { Source::Word };
-        Named { path, source }
-    })
 }
 
 /// Returns the command for the lists of jobs. A job's own arguments are mostly its columns.

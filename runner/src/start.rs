@@ -1,5 +1,6 @@
 //! Checks the flags of a run, and then prints its commands or executes them.
 
+use client::Code;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
@@ -11,15 +12,14 @@ use crate::event_loop::EventLoop;
 use crate::flags::Run;
 use crate::flow;
 use crate::items::sources::{self, Grouping, Sources};
-use crate::items::tasks::{Naming, Tasks};
-use crate::mirror::download::open_folder;
-use crate::mirror::path_texts;
-use crate::mirror::program;
+use crate::items::tasks::Tasks;
+use crate::mirror::grants::Grants;
 use crate::mirror::scripts::CommandCode;
+use crate::mirror::{program, transaction};
 use crate::printer;
 use crate::resume::journal::Journals;
 use crate::resume::overlap;
-use crate::site::{Site, check_for_cluster, has_mirror};
+use crate::site::{Site, check_for_cluster, has_mirror, variables_on_cluster};
 
 /// Runs `remuda run`.
 pub fn run(flags: &Run) -> Result<(), Failure> {
@@ -33,10 +33,8 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
         None if flags.fill => Grouping::Fill,
         count => Grouping::Count(count.unwrap_or(1)),
     };
-    // A mirror's tasks get their absolute items in another spelling.
-    let has_mirror = has_mirror(flags);
     let code = CommandCode::of(&typed);
-    let template_of = |sources: &Sources| template_of(flags, &code, sources, grouping, has_mirror);
+    let template_of = |sources: &Sources| template_of(flags, sources, grouping);
     let mut template = template_of(&sources)?;
     // Beside the names of columns, `{}` can only mean the lines of a pipe.
     if sources.has_only_columns()
@@ -57,22 +55,24 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     tasks.uses_index = code.has_anywhere(SEQ_VARIABLE)
         || flags.array.is_none() && code.has_anywhere(INDEX_VARIABLE);
     tasks.keeps_groups = flags.resume;
+    tasks.has_mirror = has_mirror(flags);
     let journals = Journals::of(&folder, &typed);
     if flags.dry_run {
         tasks.slot_count = flags.jobs.map_or(tasks.slot_count, |count| count as usize);
         if flags.resume {
             tasks.history = journals.read()?;
         }
-        tasks.naming = has_mirror.then(|| Naming { folder, ..Naming::default() });
-        return print_commands(tasks);
+        let grants = tasks
+            .has_mirror
+            .then(|| Grants::of(flags, &code, &folder, &variables_on_cluster(flags)?));
+        return print_commands(tasks, grants.transpose()?);
     }
-    open_folder::close_left();
+    transaction::recover();
     overlap::await_earlier_tasks(&journals, flags)?;
     let site = Site::open(flags, &code, &folder)?;
     tasks.slot_count = site.slot_count;
     tasks.has_array = flags.array.is_some();
     tasks.sends_functions = functions::has_any() && !site.is_local();
-    tasks.naming = site.naming();
     tasks.code_check = site.check_for_items();
     let mut journal = journals.begin(flags.resume)?;
     journals.share(&folder, &typed);
@@ -83,36 +83,30 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     EventLoop::new(flags, site, journal)?.run(tasks, has_pipe, &journals)
 }
 
-fn template_of(
-    flags: &Run,
-    code: &CommandCode,
-    sources: &Sources,
-    grouping: Grouping,
-    has_mirror: bool,
-) -> Result<Template, Failure> {
+fn template_of(flags: &Run, sources: &Sources, grouping: Grouping) -> Result<Template, Failure> {
     let typed = sources::command_of(flags);
-    let is_in_mirror = |test: fn(&str) -> bool| has_mirror && code.shell_texts().any(test);
     let around = Surroundings {
         offer: &sources.offer(grouping),
         is_quoted: flags.quote,
         has_groups: grouping != Grouping::Count(1),
         needs_shell: typed.first().is_some_and(|word| program::needs_shell(word, flags)),
-        changes_folder: is_in_mirror(|text| template::shell::changes_folder(text.as_bytes())),
-        uses_argument_as_text: is_in_mirror(path_texts::uses_argument_as_text),
     };
     Template::parse(&typed, &around)
 }
 
-fn print_commands(tasks: Tasks) -> Result<(), Failure> {
+fn print_commands(tasks: Tasks, mut grants: Option<Grants>) -> Result<(), Failure> {
     for task in tasks {
         let task = task?;
         if task.held.is_some() {
             continue;
         }
-        if let Some(why) = task.refusal {
+        let open =
+            |grants: &mut Grants| task.values.iter().find_map(|it| grants.add_item(it).err());
+        if let Some(why) = grants.as_mut().and_then(open).or(task.refusal) {
             return Err(Failure::failed(format!("{}: {why}", printer::shown(&task.label))));
         }
         output::print_bytes(&[&line_of(&task.words, task.is_text)[..], b"\n"].concat())?;
     }
+    output::notes(Code::Sending, grants.map(|grants| grants.description()));
     Ok(())
 }

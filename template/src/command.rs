@@ -123,8 +123,8 @@ fn texts_of(
         return Ok(values.iter().map(|value| value.to_vec()).collect());
     }
     Ok(vec![match filling {
-        Filling::Current => slot.spell(values, &[])?,
-        Filling::StepOfFormat5 => slot.quote(&slot.place_as_value, values, &[])?,
+        Filling::Current => slot.spell(values)?,
+        Filling::StepOfFormat5 => slot.quote(&slot.place_as_value, values)?,
     }])
 }
 

@@ -4,13 +4,10 @@
 //! unknown, which takes only values that need no quotes.
 
 mod and_lists;
-mod file_words;
 mod readers;
 
 pub use self::and_lists::with_checked_lists;
 pub use self::readers::{Reader, reader_after, reader_of};
-
-const WILDCARDS: &[u8] = b"*?[";
 
 /// The most constructs inside each other. The scanner takes stack for each.
 const DEPTH: usize = 200;
@@ -79,28 +76,11 @@ impl Place {
     /// Returns the text that gives these values, with blanks between them, or `None` if none is known.
     /// `must_part` keeps even a plain value from joining the syntax around it.
     pub fn spell(&self, values: &[&[u8]], must_part: bool) -> Option<Vec<u8>> {
-        self.spell_paths(values, &[], must_part)
-    }
-
-    /// Works like [`Place::spell`]. `starts` has for each value the variable with the folder in which it begins, if any.
-    pub fn spell_paths(
-        &self,
-        values: &[&[u8]],
-        starts: &[Option<&str>],
-        must_part: bool,
-    ) -> Option<Vec<u8>> {
         let Some((last, earlier)) = self.layers.split_first() else {
             return Some(values.join(&b' '));
         };
-        let mut spelled = Vec::new();
-        for (position, value) in values.iter().enumerate() {
-            let mut text = match starts.get(position).copied().flatten() {
-                Some(variable) => last.spell_folder_in(variable)?.into_bytes(),
-                None => Vec::new(),
-            };
-            text.extend(last.spell(value, must_part)?);
-            spelled.push(text);
-        }
+        let spelled = values.iter().map(|value| last.spell(value, must_part));
+        let spelled = spelled.collect::<Option<Vec<_>>>()?;
         earlier.iter().try_fold(spelled.join(&b' '), |text, layer| layer.spell(&text, false))
     }
 
@@ -115,16 +95,6 @@ impl Place {
 }
 
 impl Quoting {
-    /// Gives a variable's value and a slash. A quote comes last, so that a search for paths finds what follows.
-    fn spell_folder_in(self, variable: &str) -> Option<String> {
-        match self {
-            Quoting::Bare => Some(format!(r#""${variable}/""#)),
-            Quoting::Single => Some(format!(r#"'"${variable}/"'"#)),
-            Quoting::Double => Some(format!(r#"${variable}/"""#)),
-            _ => None,
-        }
-    }
-
     fn spell(self, value: &[u8], must_part: bool) -> Option<Vec<u8>> {
         let escaped = |special: &[u8]| {
             value
@@ -233,12 +203,6 @@ pub fn lines_without_comments(text: &str) -> impl Iterator<Item = &str> {
     lines.map(move |line| line.split(" # ").next().filter(is_closed).unwrap_or(line))
 }
 
-/// Returns true if a text may change its current folder.
-pub fn changes_folder(text: &[u8]) -> bool {
-    let mut words = text.split(|byte| ends_word(*byte) || b"'\"`\\".contains(byte));
-    words.any(|word| word == b"cd" || word == b"pushd")
-}
-
 /// Returns true if a text may compute with a value.
 pub fn has_arithmetic(text: &[u8]) -> bool {
     let text = String::from_utf8_lossy(text);
@@ -284,24 +248,7 @@ fn in_single_quotes(value: &[u8]) -> Vec<u8> {
 /// Reads shell text. Each method consumes one construct, or fails with the place at which the text ends.
 struct Scanner<'a> {
     rest: &'a [u8],
-    /// `None` unless the caller asks for them.
-    file_words: Option<FileWords>,
-    /// True before the parenthesis that ends the patterns of a `case`. Only `file_words` need it.
-    is_in_case: bool,
     /// The number of open parentheses.
-    depth: usize,
-}
-
-/// What the shells in a command make of its words, without their quotes. An expansion in one begins with `$`.
-#[derive(Debug, Default)]
-pub struct FileWords {
-    /// The words that a shell replaces by the names of files.
-    pub patterns: Vec<Vec<u8>>,
-    /// The patterns that it only compares with a text, as in `case`. They name no file.
-    pub comparisons: Vec<Vec<u8>>,
-    /// The words that have no wildcard.
-    pub literals: Vec<Vec<u8>>,
-    /// The number of constructs around the text that is being read.
     depth: usize,
 }
 
@@ -312,8 +259,6 @@ struct Words {
     open: Option<Vec<u8>>,
     /// True if the next word is the target of a redirection, and so no argument.
     is_redirected: bool,
-    /// The positions of the unquoted wildcards in the open word.
-    wildcards: Vec<usize>,
 }
 
 impl Words {
@@ -322,7 +267,6 @@ impl Words {
     }
 
     fn end_word(&mut self) {
-        self.wildcards.clear();
         if let Some(word) = self.open.take()
             && !std::mem::take(&mut self.is_redirected)
         {
@@ -343,7 +287,7 @@ impl Words {
 
 impl<'a> Scanner<'a> {
     fn of(text: &'a [u8]) -> Scanner<'a> {
-        Scanner { rest: text, file_words: None, is_in_case: false, depth: 0 }
+        Scanner { rest: text, depth: 0 }
     }
 
     fn commands(&mut self, is_in_parentheses: bool) -> Result<(), Place> {
@@ -356,7 +300,6 @@ impl<'a> Scanner<'a> {
                 words.open.take_if(|word| word.iter().all(u8::is_ascii_digit));
             }
             if ends_word(byte) {
-                self.take_file_word(&words, byte);
                 words.end_word();
             }
             // The patterns of `case` end with a parenthesis too.
@@ -395,10 +338,6 @@ impl<'a> Scanner<'a> {
                         return Err(Place::of(Quoting::Unknown));
                     }
                     words.push(content);
-                }
-                _ if WILDCARDS.contains(&byte) => {
-                    words.wildcards.push(words.open.as_ref().map_or(0, Vec::len));
-                    words.push(&[byte]);
                 }
                 _ => self.expansion(byte, Quoting::Backticks, &mut words)?,
             }
@@ -440,8 +379,7 @@ impl<'a> Scanner<'a> {
         if self.takes(b'(') {
             return self.brackets(b'(', b')', 2);
         }
-        let outer_depth = self.file_words.as_ref().map_or(0, |found| found.depth);
-        if outer_depth + self.depth >= DEPTH {
+        if self.depth >= DEPTH {
             return Err(Place::of(Quoting::Unknown));
         }
         self.depth += 1;
@@ -452,7 +390,6 @@ impl<'a> Scanner<'a> {
 
     /// Skips arithmetic, or the expansion of a variable. Quotes there have rules of their own.
     fn brackets(&mut self, opening: u8, closing: u8, mut depth: usize) -> Result<(), Place> {
-        let from_start = self.rest;
         while depth > 0 {
             let byte = self
                 .next()
@@ -460,8 +397,6 @@ impl<'a> Scanner<'a> {
                 .ok_or(Place::of(Quoting::Unknown))?;
             depth = depth + usize::from(byte == opening) - usize::from(byte == closing);
         }
-        let skipped = &from_start[..from_start.len() - self.rest.len()];
-        self.file_words.iter_mut().for_each(|it| it.add_expansion(skipped));
         Ok(())
     }
 
@@ -469,10 +404,7 @@ impl<'a> Scanner<'a> {
         let mut inner = Vec::new();
         loop {
             match self.next().ok_or_else(|| Place::after(&inner).inside(quoting))? {
-                b'`' => {
-                    self.file_words.iter_mut().for_each(|it| it.add_text(&inner));
-                    return Ok(());
-                }
+                b'`' => return Ok(()),
                 b'\\' if quoting == Quoting::Backticks => inner.extend(self.escape(b"\\`$")?),
                 b'\\' => inner.extend(self.escape(b"\\`$\"")?),
                 byte => inner.push(byte),
@@ -500,5 +432,15 @@ impl<'a> Scanner<'a> {
     fn until(&mut self, end: u8) -> &'a [u8] {
         let length = self.rest.iter().take_while(|byte| **byte != end).count();
         self.rest.split_off(..length).unwrap_or_default()
+    }
+}
+
+#[test]
+fn no_nesting_overflows_the_stack() {
+    for (opening, closing) in [("$(", ")"), ("\"$(", ")\""), ("${a:-$(", ")}"), ("( ", ")")] {
+        let nested = |depth| [opening.repeat(depth), "a*".into(), closing.repeat(depth)].concat();
+        assert!(check_depth(nested(20).as_bytes()).is_ok());
+        assert!(check_depth(nested(10_000).as_bytes()).is_err());
+        assert!(Place::after(opening.repeat(10_000).as_bytes()).is(Quoting::Unknown));
     }
 }

@@ -128,12 +128,11 @@ fn name_at(text: &[u8]) -> Option<&str> {
 
 /// # Values
 impl Slot {
-    /// Returns the text that gives a program these values, with blanks between them. `starts` has for each value the
-    /// variable with the folder in which it begins, if any.
+    /// Returns the text that gives a program these values, with blanks between them.
     ///
     /// # Errors
     /// A message for the user, if a value could run as code.
-    pub fn spell(&self, values: &[&[u8]], starts: &[Option<&str>]) -> Result<Vec<u8>, String> {
+    pub fn spell(&self, values: &[&[u8]]) -> Result<Vec<u8>, String> {
         if let Some(program) = &self.place.interpreter
             && let Some(value) = values.iter().find(|value| could_run(value, &self.place))
         {
@@ -143,15 +142,10 @@ impl Slot {
                 self.name
             ));
         }
-        self.quote(&self.place, values, starts)
+        self.quote(&self.place, values)
     }
 
-    pub(crate) fn quote(
-        &self,
-        place: &Place,
-        values: &[&[u8]],
-        starts: &[Option<&str>],
-    ) -> Result<Vec<u8>, String> {
+    pub(crate) fn quote(&self, place: &Place, values: &[&[u8]]) -> Result<Vec<u8>, String> {
         let computes = self.meets_arithmetic && !place.layers.is_empty();
         if computes && values.iter().any(|value| shell::has_command_in_subscript(value)) {
             return Err(format!(
@@ -159,7 +153,7 @@ impl Slot {
                 self.name
             ));
         }
-        place.spell_paths(values, starts, self.must_part).ok_or_else(|| {
+        place.spell(values, self.must_part).ok_or_else(|| {
             let name = &self.name;
             format!("no quotes are safe for {{{name}}} at its place; begin with `v={{{name}}};` and use \"$v\"")
         })

@@ -378,7 +378,7 @@ fn made_up_job(content: &[u8]) -> JobId {
     JobId(Digest::of(BlockKind::Content, content).file_id().0)
 }
 
-fn file_owner(user: Option<TaskUser>) -> FileOwner {
+pub(crate) fn file_owner(user: Option<TaskUser>) -> FileOwner {
     user.map_or_else(FileOwner::of_process, |TaskUser { uid, gid }| FileOwner { uid, gid })
 }
 

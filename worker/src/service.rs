@@ -534,7 +534,7 @@ impl Service {
             self.logic.handle(now, Event::Space { is_short }, effects);
         }
         self.context.interpreters.end_idle(now);
-        self.context.spare_copies.remove_idle(now);
+        self.context.views.remove_idle(now);
         self.context.learn_masters(self.logic.master_addresses());
         let full = "the disk of the data folder is full: no tasks are begun until there is room";
         let mut faults = Vec::from_iter(is_full.then(|| full.to_owned()));

@@ -38,6 +38,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use proto::mirror::RawPath;
 use proto::time::Duration;
 
 use crate::cgroup::{Cgroup, Cgroups};
@@ -51,7 +52,7 @@ pub(crate) use pipes::{await_copying, named_pipe};
 use processes::PID_FILE;
 pub use processes::children;
 use room::Room;
-pub(crate) use root::{Root, has_mount_namespaces, resolve};
+pub(crate) use root::{Covering, Root, has_mount_namespaces, resolve};
 pub(crate) use running::{HelperDied, Running};
 pub use starter::helper_main;
 pub(crate) use user::OWNER;
@@ -198,6 +199,13 @@ impl Spawner {
     /// Returns a spawner whose processes also see each first path at the second one.
     pub(crate) fn with_bound(&self, bound: Vec<(PathBuf, PathBuf)>) -> Spawner {
         self.in_root(Root { bound, ..self.root.clone().unwrap_or_default() })
+    }
+
+    /// Returns a spawner whose processes see other entries at these paths.
+    pub(crate) fn with_covers(&self, covers: Vec<(RawPath, Covering)>) -> Spawner {
+        let mut root = self.root.clone().unwrap_or_default();
+        root.folders.retain(|folder| !covers.iter().any(|(path, _)| folder.starts_with(path)));
+        self.in_root(Root { covers, ..root })
     }
 
     /// Runs a command on the terminal of this process, without a helper and without limits.

@@ -53,12 +53,9 @@ impl Job {
         if draft.description.is_of_local_run() {
             return Err(Error::invalid("only the worker of its `remuda run` can execute this job")
                 .with_hint("repeat that command with --resume"));
-        } else if draft.options.mirrored.is_some() {
-            let text = format!(
-                "the files of this retry stay in the cluster: fetch them with `remuda get job:{job} FOLDER`; \
-                `remuda run --resume` does not know them"
-            );
-            notes.push(text.into());
+        } else if draft.options.mirror.is_some() || draft.options.sent_folder.is_some() {
+            return Err(Error::invalid("only its `remuda run` can give this job its files")
+                .with_hint("repeat that command with --resume"));
         }
         let unrepaired = draft.options.checkpoint.map(|_| draft.clone());
         let settings = &mut draft.description;

@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use client::{Notes, ReuseBy, TaskList};
 use proto::description::{After, Noop, TRANSFER_ENTRY};
-use proto::ids::{FileId, JobId};
+use proto::ids::JobId;
+use proto::mirror::MirrorPlan;
 use proto::sentence;
 use proto::sentence::Sentence;
 use serde_json::json;
@@ -155,11 +156,8 @@ pub(crate) enum Start {
     CopyOf(PathBuf),
     /// A shared folder. The default is the current one.
     InPlace(Option<PathBuf>),
-    /// This folder inside a stored tree, in which every change is an output.
-    Mirror {
-        tree: FileId,
-        folder: PathBuf,
-    },
+    /// The caller's own folder, whose files `remuda run` serves.
+    Mirror(Box<MirrorPlan>),
 }
 
 /// The way in which a job gets its UUID.
@@ -494,10 +492,10 @@ impl Command {
         self
     }
 
-    /// Starts each task in a folder of a stored tree, and keeps all that it changes in the tree.
+    /// Lets tasks see the files of this machine. The caller must answer their questions.
     #[doc(hidden)]
-    pub fn mirror(&mut self, tree: FileId, folder: impl Into<PathBuf>) -> &mut Command {
-        self.start = Start::Mirror { tree, folder: folder.into() };
+    pub fn mirror(&mut self, plan: MirrorPlan) -> &mut Command {
+        self.start = Start::Mirror(plan.into());
         self
     }
 

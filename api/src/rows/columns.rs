@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use proto::mirror::PARTIAL_FOLDERS_COLUMN;
 use template::{Part, Slots, command, placeholders, shell};
 
 use crate::error::{Error, Result};
@@ -103,8 +102,8 @@ impl<'a> Columns<'a> {
     /// Returns the position of each column that these placeholders use, with their spelling of its name.
     pub(crate) fn used(&self, placeholders: &BTreeSet<&str>) -> Result<Vec<(u32, String)>> {
         let mut used = BTreeSet::new();
-        // The worker itself reads the first, and knows a job of items by the second.
-        for placeholder in placeholders.iter().chain(&[PARTIAL_FOLDERS_COLUMN, ""]) {
+        // The worker knows a job of items by the empty one.
+        for placeholder in placeholders.iter().chain(&[""]) {
             let Some((name, positions)) = self.find(placeholder)? else { continue };
             if BUILT_IN.contains(&name) {
                 let text = format!(

@@ -525,11 +525,9 @@ impl ResolvedCommand {
                 inputs.push(JobInput::whole(WORKDIR_INPUT, Origin::Files(from)));
                 description::Start::Workdir
             }
-            Start::Mirror { tree, folder } => {
-                let from = InputFrom::File { file: *tree, path: Vec::new() };
-                inputs.push(JobInput::whole(WORKDIR_INPUT, Origin::Files(from)));
-                options.mirrored = Some(folder.as_os_str().as_bytes().to_vec());
-                description::Start::Workdir
+            Start::Mirror(plan) => {
+                options.mirror = Some(plan.clone());
+                description::Start::Scratch
             }
             Start::CopyOf(other) => {
                 return Err(Error::invalid(sentence!(

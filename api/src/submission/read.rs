@@ -127,7 +127,7 @@ impl Command {
         let has_slash = program.as_os_str().as_bytes().contains(&b'/');
         (has_slash && (program.is_relative() || self.uploads_program)).then(|| match &self.start {
             Start::CopyOf(folder) | Start::InPlace(Some(folder)) => folder.join(program),
-            Start::Scratch | Start::InPlace(None) | Start::Mirror { .. } => program.clone(),
+            Start::Scratch | Start::InPlace(None) | Start::Mirror(_) => program.clone(),
         })
     }
 

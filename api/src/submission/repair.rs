@@ -244,8 +244,6 @@ fn set_folder(draft: &mut RetryDraft, tree: Pointer) {
     draft.description.inputs.retain(|it| it.name != WORKDIR_INPUT);
     draft.description.inputs.push(Input::whole(WORKDIR_INPUT, of_pointer(tree)));
     draft.options.start = Start::Workdir;
-    // The new tree has no folders above the one in which tasks start.
-    draft.options.mirrored.iter_mut().for_each(Vec::clear);
 }
 
 /// Names what the user may have repaired on this machine, and the retry does not take from here.

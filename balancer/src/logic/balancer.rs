@@ -98,6 +98,8 @@ pub struct Balancer {
     pub(super) attempt_sequence: u32,
     pub(super) attempt_epoch: Epoch,
     pub(super) replan: Replan,
+    /// The time at which workers get the tasks of runs again that they have handed back.
+    pub(super) refusals_end: Instant,
     /// True if dispatching was allowed after the last event.
     was_dispatching: bool,
     /// True if a worker has a free slot, so tasks should be recalled from another worker. The
@@ -169,6 +171,7 @@ impl Balancer {
             attempt_sequence: 0,
             attempt_epoch: Epoch(0),
             replan: Replan::Nothing,
+            refusals_end: Instant(0),
             was_dispatching: false,
             wants_recall: false,
             recall_from: Instant(0),
@@ -428,6 +431,7 @@ impl Balancer {
         if self.tasks.end_delays(now) {
             self.replan = Replan::Everyone;
         }
+        self.end_refusals(now);
         self.end_doubt_in_place(now);
         let is_unanswered = match self.registering {
             Registering::Sent(_, until) => now >= until,

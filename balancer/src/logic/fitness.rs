@@ -12,7 +12,7 @@ use proto::ids::{JobId, NodeId};
 use proto::time::{Duration, Instant};
 
 use super::DispatchState;
-use super::balancer::Balancer;
+use super::balancer::{Balancer, Replan};
 use super::job_tasks::JobTasks;
 use super::streaks::{MEMORY, Streak};
 use super::trials::{RunEnd, STREAK};
@@ -25,6 +25,9 @@ const FEW_STREAKS: usize = 64;
 
 /// The streaks that are judged per second if there are more, as when a job fails everywhere.
 const STREAKS_PER_S: u64 = 50_000;
+
+/// The longest time for which a worker is spared the tasks of a run that it has found away.
+const REFUSALS_KEPT: Duration = Duration::from_secs(5);
 
 /// The reason why a worker gets none of a job's tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +112,20 @@ impl Balancer {
             Some(SickWorker { worker: *worker, text })
         };
         sick.filter(|(worker, _)| self.workers.is_ours(**worker)).filter_map(describe).collect()
+    }
+
+    /// Lets workers try the jobs of runs again. Unlike the folder of `--in-place`, a run that was away comes back.
+    pub(super) fn end_refusals(&mut self, now: Instant) {
+        if now < self.refusals_end {
+            return;
+        }
+        self.refusals_end = now + REFUSALS_KEPT;
+        for job in self.tasks.jobs.values_mut() {
+            if !job.is_in_place && !job.refused_by.is_empty() {
+                job.refused_by.clear();
+                self.replan = Replan::Everyone;
+            }
+        }
     }
 
     /// Forgets a worker's failures, because it was restarted and may have been repaired.

@@ -3,6 +3,7 @@
 use std::marker::PhantomData;
 
 use proto::catalogue::Question;
+use proto::limits::RELAY_HOLD;
 use proto::messages::job::AwaitedQuery;
 use proto::record::{Message, RecordError, Records, encode};
 use proto::time::Duration;
@@ -57,6 +58,15 @@ impl Client {
         parts: &[&[u8]],
     ) -> PendingResult<Reply<Q::Reply>> {
         self.begin_exchange(encode(question, parts), None)
+    }
+
+    /// Internal. Starts a request that the leader's relay may hold. It is repeated without a time limit.
+    pub fn begin_relayed<Q: Question>(
+        &self,
+        question: &Q,
+        parts: &[&[u8]],
+    ) -> PendingResult<Reply<Q::Reply>> {
+        self.begin_exchange(encode(question, parts), Some(RELAY_HOLD.times(2)))
     }
 
     /// Makes later answers at least as new as the leader's state is now. Otherwise they may come from a

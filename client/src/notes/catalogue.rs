@@ -78,21 +78,11 @@ catalogue! {
         NotFetched = "not_fetched",
         /// Tasks have kept only what they printed.
         NoFiles = "no_files",
-        /// `remuda run` sends files to a cluster.
+        /// Hidden or ignored files of `remuda run` have gone to a cluster. With `--dry-run`: what may go.
         Sending = "sending",
-        /// Tasks of `remuda run` have deleted files, which stay here.
-        DeletedFiles = "deleted_files",
-        /// Hidden files of `remuda run` stay in the cluster.
-        HiddenFiles = "hidden_files",
-        /// Several tasks of `remuda run` have written a file with the same content, which comes home once.
-        EqualFiles = "equal_files",
-        /// A result of `remuda run` contains the path of a worker's folder, or an absolute item in another spelling.
-        WorkerPaths = "worker_paths",
-        /// A task of `remuda run` has changed a file whose other hard links keep the old version.
-        HardLinks = "hard_links",
         /// A task of `remuda run` has changed the owner or group of a file, which does not come home.
         ChangedOwners = "changed_owners",
-        /// A task of `remuda run` has missed files that are here, but were not sent, or its worker cannot tell.
+        /// A task of `remuda run` needs a file that may not leave this machine, or a copy lacks one.
         MissedFiles = "missed_files",
     }
     Limits "Limits and options" {

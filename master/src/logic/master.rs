@@ -20,6 +20,7 @@ use super::memory::lock_watch::LockWatch;
 use super::memory::members::Members;
 use super::memory::open_queries::OpenQueries;
 use super::memory::probes::Probes;
+use super::memory::relay::Relay;
 use super::memory::reply_target::ReplyTarget;
 use super::memory::room_claims::RoomClaims;
 use super::memory::segment_copies::SegmentCopies;
@@ -77,6 +78,7 @@ pub struct Master {
     pub(super) upload_holds: UploadHolds,
     pub(super) stopped_workers: StoppedWorkers,
     pub(super) room_claims: RoomClaims,
+    pub(super) relay: Relay<Peer, RequestId>,
     /// The encoded lists of keepers that are being served, each with the time of its removal.
     pub(super) keeper_lists: BTreeMap<(LogIndex, Reader), (Vec<u8>, Instant)>,
     /// The number of running tasks per job, as each balancer group last reported it.
@@ -162,6 +164,7 @@ impl Master {
             upload_holds: UploadHolds::default(),
             stopped_workers: StoppedWorkers::default(),
             room_claims: RoomClaims::default(),
+            relay: Relay::new(),
             keeper_lists: BTreeMap::new(),
             running: Running::default(),
             assignments: Assignments::default(),
@@ -521,6 +524,7 @@ impl Master {
             self.register_due = now + Duration::from_millis(200);
         }
         self.answer_watching(now, effects);
+        self.sweep_relay(effects);
         self.retain(now, effects);
         self.collect_garbage(now, effects);
         self.expire_locks(now, effects);

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::JobDescription;
 use crate::ids::{FileId, JobId};
+use crate::mirror::MirrorPlan;
 use crate::secret::TASK_KEY;
 use crate::time::Duration;
 
@@ -18,9 +19,6 @@ pub const LAST_SAVE_TIME: Duration = Duration::from_secs(120);
 
 /// The name of the input that `--workdir` creates.
 pub const WORKDIR_INPUT: &str = ".workdir";
-
-/// The folder of outputs that stands for the root of a mirror. See [`Options::mirrored`].
-pub const MIRROR_ROOT: &str = ".root";
 
 /// The beginning of the label that binds the jobs of a local `remuda run` to its worker.
 pub const LOCAL_RUN_LABEL: &str = "remuda.local/";
@@ -206,9 +204,9 @@ options! {
     26 checkpoint: Option<Duration> => Execution,
     /// The last retry with `--fresh`, or with other Python code. Tasks take no checkpoint from before it.
     27 fresh_from: Option<JobId> => Execution,
-    /// The folder inside [`WORKDIR_INPUT`] in which tasks start. All that a task changes in that input is
-    /// an output, with its path from this folder, or else below [`MIRROR_ROOT`].
-    28 mirrored: Option<Vec<u8>> => Results,
+    /// In the jobs of `remuda run` of format 5: the folder inside [`WORKDIR_INPUT`] in which tasks started. Workers
+    /// refuse such jobs.
+    28 sent_folder: Option<Vec<u8>> => Results,
     /// For a step of a flow: the file of its [`StepPlan`](crate::flow::StepPlan).
     29 step_plan: Option<FileId> => Results,
     /// The owner's jobs with temporary outputs. All their readers are submitted, so each is forgotten once it and
@@ -227,6 +225,8 @@ options! {
     /// True if values are quoted for their place in the command, and placeholders may take parts of them. A job
     /// lacks it if format 5 gives the same arguments, so that it runs during an upgrade and finds earlier results.
     36 quotes_values: bool => Results,
+    /// Set if tasks see the files of the machine on which `remuda run` serves them.
+    37 mirror: Option<Box<MirrorPlan>> => Results,
 }
 
 /// Returns the data format that introduced a setting.

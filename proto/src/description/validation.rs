@@ -128,7 +128,7 @@ impl Options {
             [mem],
             "the second size of {mem} must be above the first, as in 4G,32G"
         );
-        if let Some(path) = &self.mirrored {
+        if let Some(path) = &self.sent_folder {
             let is_inside = !path.starts_with(b"/")
                 && path.split(|byte| *byte == b'/').all(|part| part != b"..");
             demand!(
@@ -139,6 +139,15 @@ impl Options {
                 self.checkpoint.is_none(),
                 [checkpoint],
                 "{checkpoint} needs a job of `remuda submit`"
+            );
+        }
+        if let Some(plan) = &self.mirror {
+            demand!(
+                plan.is_valid()
+                    && self.start == Start::Scratch
+                    && self.checkpoint.is_none()
+                    && self.step_plan.is_none(),
+                "the job's mirror does not fit its other settings"
             );
         }
         if self.checkpoint.is_some() {

@@ -24,6 +24,7 @@ pub mod part;
 pub mod raft;
 pub mod recovery;
 pub mod register;
+pub mod relay;
 mod ring;
 pub mod running;
 pub mod secret;

@@ -6,12 +6,6 @@ use std::os::unix::ffi::OsStrExt;
 
 const PREFIX: &str = "BASH_FUNC_";
 
-/// Returns the definition of each function among these variables, as the words of a command.
-pub(crate) fn commands_in(variables: &[(String, OsString)]) -> impl Iterator<Item = Vec<Vec<u8>>> {
-    let functions = variables.iter().filter(|(name, _)| name.starts_with(PREFIX));
-    functions.map(|(_, text)| vec!["bash".into(), "-c".into(), text.as_bytes().to_vec()])
-}
-
 pub(crate) fn has_any() -> bool {
     std::env::vars_os().any(|(name, _)| name.as_bytes().starts_with(PREFIX.as_bytes()))
 }

@@ -14,8 +14,6 @@ pub(crate) struct Item {
     pub(crate) unsplit: Vec<Vec<u8>>,
     /// The values of columns and parameters.
     pub(crate) named: Vec<Vec<u8>>,
-    /// The item as the user gave it, if absolute paths in it were made relative for a cluster.
-    pub(crate) typed: Option<Box<Item>>,
 }
 
 /// The placeholders that the sources of items offer.
@@ -61,32 +59,17 @@ impl Item {
             values: [&*self.values, &other.values].concat(),
             unsplit: [&*self.unsplit, &other.unsplit].concat(),
             named: [&*self.named, &other.named].concat(),
-            typed: None,
         }
-    }
-
-    /// Returns the item for a placeholder. Behind a name, as in `out/{}`, a path with `..` would lead out of that.
-    fn placed(&self, follows_name: bool) -> &Item {
-        if follows_name { self.typed.as_deref().unwrap_or(self) } else { self }
     }
 
     /// Returns an item for each value of `{}`.
     pub(crate) fn split(&self) -> impl Iterator<Item = Item> {
-        let typed = self.placed(true).plain();
-        self.plain().iter().zip(typed).map(|(value, typed)| Item {
-            typed: Some(Box::new(Item::of(typed.clone()))),
-            ..Item::of(value.clone())
-        })
+        self.plain().iter().cloned().map(Item::of)
     }
 
     /// Returns the values of `{}`.
     pub(crate) fn plain(&self) -> &[Vec<u8>] {
         if self.values.is_empty() { &self.named } else { &self.values }
-    }
-
-    /// Returns each value that a placeholder can take.
-    pub(crate) fn all_mut(&mut self) -> impl Iterator<Item = &mut Vec<u8>> {
-        self.values.iter_mut().chain(&mut self.unsplit).chain(&mut self.named)
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &[u8]> {
@@ -133,11 +116,8 @@ impl Placeholder {
         item: &'a Item,
         items: &'a [Item],
         task_number: u64,
-        follows_name: bool,
     ) -> Vec<Cow<'a, [u8]>> {
         let own = |value: &[u8]| vec![Cow::Owned(self.part.of(value).to_vec())];
-        let item = item.placed(follows_name);
-        let items = items.iter().map(|item| item.placed(follows_name));
         let value = match self.field {
             Field::TaskNumber => return own(task_number.to_string().as_bytes()),
             Field::Index => return own(task_number.saturating_sub(1).to_string().as_bytes()),
@@ -148,7 +128,7 @@ impl Placeholder {
             Field::Value(position) => item.unsplit.get(position).or(item.values.get(position)),
             Field::NumberedInItem(number) => nth(item.plain().iter(), number),
             Field::Named(position) => item.named.get(position),
-            Field::Numbered(number) => nth(items.flat_map(Item::plain), number),
+            Field::Numbered(number) => nth(items.iter().flat_map(Item::plain), number),
         };
         Vec::from_iter(value.map(|value| self.part.of(value).into()))
     }

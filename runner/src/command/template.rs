@@ -1,6 +1,5 @@
 //! Turns the user's command and the items of a task into a program with its arguments.
 
-use std::borrow::Cow;
 use std::ops::Range;
 
 use template::command::{self, Mistake};
@@ -10,7 +9,6 @@ use terminal::failure::Failure;
 
 use crate::command::habits;
 use crate::command::placeholder::{Field, Item, Offer, Placeholder};
-use crate::mirror::path_texts;
 
 /// The commands of bash that are no programs.
 pub(crate) const BUILT_IN: [&str; 14] = [
@@ -18,25 +16,18 @@ pub(crate) const BUILT_IN: [&str; 14] = [
     "type", "ulimit", "umask",
 ];
 
-/// Holds the folder in which a shell's text has started, for the items that a mirror has made relative.
-pub(crate) const START_VARIABLE: &str = "_REMUDA_START";
-
-/// Stands for that folder in an argument that is not quoted yet. No argument can hold this byte.
-const START_MARK: u8 = 0;
-
 #[derive(Debug)]
 pub(crate) struct Template {
     words: Vec<Word>,
     form: Form,
     has_groups: bool,
-    changes_folder: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     /// The only word is text for bash.
     Text,
-    /// Workers start the first word, unless a task needs [`START_VARIABLE`].
+    /// Workers start the first word.
     Program,
     /// Bash starts the words: the first is no installed program, or tasks differ in their number.
     Words { assignment_count: usize },
@@ -62,9 +53,6 @@ enum Piece {
 struct Slot {
     braces: Braces,
     placeholder: Placeholder,
-    follows_name: bool,
-    /// True if the command cuts the value apart or compares it.
-    is_used_as_text: bool,
 }
 
 /// What the meaning of a command depends on.
@@ -76,10 +64,6 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) is_quoted: bool,
     /// True if only a shell finds the first word, as it does an exported function.
     pub(crate) needs_shell: bool,
-    /// True if the command may use an item in another folder of a mirror than the current one.
-    pub(crate) changes_folder: bool,
-    /// True if a script or function of the command cuts its first argument apart, or compares it.
-    pub(crate) uses_argument_as_text: bool,
 }
 
 /// The command of one task.
@@ -94,8 +78,6 @@ struct Filling<'a> {
     template: &'a Template,
     items: &'a [Item],
     task_number: u64,
-    /// True if the command so far uses [`START_VARIABLE`].
-    needs_start: bool,
 }
 
 impl Template {
@@ -109,15 +91,11 @@ impl Template {
     }
 
     fn as_typed(typed: &[Vec<u8>], around: &Surroundings<'_>) -> Result<Template, Failure> {
-        let Surroundings { has_groups, changes_folder, .. } = *around;
         habits::refuse_parameter_as_variable(typed, around.offer)?;
-        let of = |words, form| Template { words, form, has_groups, changes_folder };
+        let of = |words, form| Template { words, form, has_groups: around.has_groups };
         match typed {
             [] => return Ok(of(vec![Word::code(b"{}", around)?], Form::Text)),
-            [text] => {
-                let word = Word::code(text, around)?.with_uses_as_text(typed, 0, around);
-                return Ok(of(vec![word], Form::Text));
-            }
+            [text] => return Ok(of(vec![Word::code(text, around)?], Form::Text)),
             _ if around.is_quoted => {}
             _ => habits::refuse_syntax(typed, around.offer)?,
         }
@@ -127,7 +105,7 @@ impl Template {
                 Some(Reader::Shell) => Word::code(text, around)?,
                 _ => Word::argument(typed, position, around)?,
             };
-            words.push(word.with_uses_as_text(typed, position, around));
+            words.push(word);
         }
         let program = &typed[0];
         let is_installed = shell::is_plain(program)
@@ -150,7 +128,7 @@ impl Template {
 
     /// Returns a task's command. All that are no text have the same program, and as many arguments.
     pub(crate) fn fill(&self, items: &[Item], task_number: u64) -> Result<Filled, String> {
-        let mut filling = Filling { template: self, items, task_number, needs_start: false };
+        let filling = Filling { template: self, items, task_number };
         let mut words = Vec::new();
         for word in &self.words {
             match word {
@@ -161,16 +139,11 @@ impl Template {
                 }
             }
         }
-        let needs_start = filling.needs_start;
-        let mut text = match self.form {
-            Form::Program if !needs_start => return Ok(Filled { words, is_text: false }),
-            Form::Program => text_of(&words, 0, needs_start),
-            Form::Words { assignment_count } => text_of(&words, assignment_count, needs_start),
+        let text = match self.form {
+            Form::Program => return Ok(Filled { words, is_text: false }),
+            Form::Words { assignment_count } => text_of(&words, assignment_count),
             Form::Text => words.join(&b' '),
         };
-        if needs_start {
-            text.splice(..0, format!("export {START_VARIABLE}=\"$(pwd -P)\"; ").into_bytes());
-        }
         Ok(Filled { words: for_bash(text), is_text: true })
     }
 
@@ -229,29 +202,6 @@ impl Word {
         chunks.push(Chunk::of(text, start..text.len(), &slots));
         Ok(Word::Code(chunks))
     }
-
-    /// Takes the word at this position of the command.
-    fn with_uses_as_text(
-        mut self,
-        typed: &[Vec<u8>],
-        position: usize,
-        around: &Surroundings<'_>,
-    ) -> Word {
-        let (earlier, chunks) = match &mut self {
-            Word::Argument(chunk) => (&typed[..position], std::slice::from_mut(chunk)),
-            Word::Code(chunks) => (&[][..], &mut chunks[..]),
-        };
-        let text = &typed[position];
-        for piece in chunks.iter_mut().flat_map(|chunk| &mut chunk.0) {
-            let Piece::Value(slot) = piece else { continue };
-            let before =
-                [earlier, &[text[..slot.braces.range.start].to_vec()]].concat().join(&b' ');
-            let after = String::from_utf8_lossy(&text[slot.braces.range.end..]);
-            slot.is_used_as_text = around.uses_argument_as_text
-                || path_texts::is_used_as_text(&String::from_utf8_lossy(&before), &after);
-        }
-        self
-    }
 }
 
 impl Chunk {
@@ -284,7 +234,7 @@ impl Filled {
 }
 
 impl Filling<'_> {
-    fn repeat(&mut self, chunk: &Chunk) -> Result<Vec<Vec<u8>>, String> {
+    fn repeat(&self, chunk: &Chunk) -> Result<Vec<Vec<u8>>, String> {
         let placeholders =
             || chunk.slots().map(|slot| slot.placeholder).filter(|it| it.is_per_item());
         if placeholders().next().is_none() {
@@ -307,7 +257,7 @@ impl Filling<'_> {
     }
 
     /// Returns one text, unless the chunk is an argument that only stands for several values.
-    fn fill(&mut self, chunk: &Chunk, item: &Item) -> Result<Vec<Vec<u8>>, String> {
+    fn fill(&self, chunk: &Chunk, item: &Item) -> Result<Vec<Vec<u8>>, String> {
         let mut text = Vec::new();
         for piece in &chunk.0 {
             let slot = match piece {
@@ -317,25 +267,12 @@ impl Filling<'_> {
                     continue;
                 }
             };
-            let values =
-                slot.placeholder.values(item, self.items, self.task_number, slot.follows_name);
-            if slot.is_used_as_text && values != self.typed_values(slot, item) {
-                let why = "the command cuts up or compares this path, but workers have it under another \
-                           spelling; give relative items, or use --in-place on a shared disk";
-                return Err(why.to_owned());
-            }
-            let starts = self.starts_of(slot, item, &values);
-            self.needs_start |= starts.iter().any(Option::is_some);
+            let values = slot.placeholder.values(item, self.items, self.task_number);
             let values = Vec::from_iter(values.iter().map(|value| &**value));
             // This also refuses a value that another language would read as code.
-            let spelled = slot.braces.spell(&values, &starts)?;
+            let spelled = slot.braces.spell(&values)?;
             if slot.braces.place.layers.is_empty() {
-                let marked = |(value, start): (&&[u8], &Option<&str>)| {
-                    Vec::from_iter(
-                        start.map(|_| START_MARK).into_iter().chain(value.iter().copied()),
-                    )
-                };
-                let arguments = Vec::from_iter(values.iter().zip(&starts).map(marked));
+                let arguments = Vec::from_iter(values.iter().map(|value| value.to_vec()));
                 if chunk.0.len() == 1 {
                     return Ok(arguments);
                 }
@@ -345,26 +282,6 @@ impl Filling<'_> {
             text.extend(spelled);
         }
         Ok(vec![text])
-    }
-
-    /// Returns for each value the variable that must precede it. An item that was absolute leads to its file
-    /// from any folder.
-    fn starts_of(
-        &self,
-        slot: &Slot,
-        item: &Item,
-        values: &[Cow<'_, [u8]>],
-    ) -> Vec<Option<&'static str>> {
-        if !self.template.changes_folder {
-            return vec![None; values.len()];
-        }
-        let start = |(typed, value)| (typed != value).then_some(START_VARIABLE);
-        self.typed_values(slot, item).iter().zip(values).map(start).collect()
-    }
-
-    /// Returns the values as the user has spelled them.
-    fn typed_values<'a>(&'a self, slot: &Slot, item: &'a Item) -> Vec<Cow<'a, [u8]>> {
-        slot.placeholder.values(item, self.items, self.task_number, true)
     }
 }
 
@@ -377,19 +294,13 @@ pub(crate) fn line_of(words: &[Vec<u8>], is_text: bool) -> Vec<u8> {
     if is_text { words.last().cloned().unwrap_or_default() } else { shell::line_of(words) }
 }
 
-fn text_of(words: &[Vec<u8>], assignment_count: usize, may_have_marks: bool) -> Vec<u8> {
+fn text_of(words: &[Vec<u8>], assignment_count: usize) -> Vec<u8> {
     let spell = |(position, word): (usize, &Vec<u8>)| {
         let assignment = if position < assignment_count { split_assignment(word) } else { None };
         let (name, value) = assignment.unwrap_or((b"", word));
-        [name, &quoted_argument(value, may_have_marks)].concat()
+        [name, &shell::line_of(&[value.to_vec()])].concat()
     };
     Vec::from_iter(words.iter().enumerate().map(spell)).join(&b' ')
-}
-
-fn quoted_argument(value: &[u8], may_have_marks: bool) -> Vec<u8> {
-    let pieces = value.split(|byte| may_have_marks && *byte == START_MARK);
-    let quoted = Vec::from_iter(pieces.map(|piece| shell::line_of(&[piece.to_vec()])));
-    quoted.join(format!(r#""${START_VARIABLE}/""#).as_bytes())
 }
 
 fn failure_of(Mistake { text, hint }: Mistake) -> Failure {
@@ -410,13 +321,7 @@ fn known_slots(text: &[u8], found: &Slots, offer: &Offer) -> Result<Vec<Slot>, F
             |it: &Placeholder| is_in_code && matches!(it.field, Field::Index | Field::Line);
         if let Some(placeholder) = offer.find(name).filter(|it| !is_foreign(it)) {
             command::refuse_ambiguous(braces).map_err(failure_of)?;
-            let follows_name = ends_with_name(before);
-            slots.push(Slot {
-                braces: braces.clone(),
-                placeholder,
-                follows_name,
-                is_used_as_text: false,
-            });
+            slots.push(Slot { braces: braces.clone(), placeholder });
             continue;
         }
         // Items without names leave nothing to misspell.
@@ -428,18 +333,6 @@ fn known_slots(text: &[u8], found: &Slots, offer: &Offer) -> Result<Vec<Slot>, F
         }
     }
     Ok(slots)
-}
-
-/// Returns true if a value behind this text goes on with a name, as in `out/{}` and `https://host{}`.
-/// Behind a flag such as `-I` or a scheme such as `sqlite:///`, a path begins.
-fn ends_with_name(text: &[u8]) -> bool {
-    let text = Vec::from_iter(text.iter().copied().filter(|byte| !b"'\"".contains(byte)));
-    let word =
-        text.rsplit(|byte| shell::ends_word(*byte) || *byte == b'=').next().unwrap_or_default();
-    match word.last() {
-        Some(b'/') => word.iter().rfind(|byte| **byte != b'/') != Some(&b':'),
-        last => last.is_some_and(u8::is_ascii_alphanumeric) && !word.starts_with(b"-"),
-    }
 }
 
 /// Returns the word of the shell that contains `inner`, if a blank and another such word can follow it.

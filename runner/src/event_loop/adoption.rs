@@ -1,8 +1,8 @@
 //! Takes over the jobs of a run that has died. On a cluster they have gone on without it.
 
 use client::{Client, ClientError};
-use proto::description::{InputSource, WORKDIR_INPUT};
-use proto::ids::{FileId, JobId};
+use proto::description::Options;
+use proto::ids::JobId;
 use terminal::connect::OrFail;
 use terminal::failure::Failure;
 
@@ -11,7 +11,6 @@ use crate::items::tasks::Task;
 use crate::resume::journal::neighbours::Neighbours;
 use crate::resume::journal::{History, Journals};
 use crate::resume::sharing::Sharing;
-use crate::site::Kind;
 
 impl EventLoop<'_> {
     /// Takes the results that earlier runs have left, and then returns what is done.
@@ -28,11 +27,12 @@ impl EventLoop<'_> {
         if !history.open_jobs.is_empty() {
             // Only the items show the place of an adopted task among those that are held, or that run again.
             self.has_gap = self.flags.keep_order && (!self.site.is_local() || history.holds_any());
+            self.site.mirror().into_iter().for_each(|it| it.grant_again(&journals.items()));
+            self.marks = std::mem::take(&mut history.marks);
             self.adopt(history)?;
             self.finish_jobs(workers)?;
             self.has_gap = false;
             history = journals.read()?;
-            self.site.select_again()?;
         }
         neighbours.begin_after(&mut history);
         self.sharing = Some(Sharing::with(neighbours));
@@ -47,14 +47,16 @@ impl EventLoop<'_> {
         let client = cluster.client();
         for job in std::mem::take(&mut history.job_order) {
             let Some(keys) = history.open_jobs.remove(&job) else { continue };
-            let tree = match tree_of(client, job) {
+            let options = match options_of(client, job) {
                 Err(error) if error.is_of_missing_job() => {
                     self.journal.give_up_job(job)?;
                     continue;
                 }
                 found => found.or_fail()?,
             };
-            let can_fetch = tree.is_none() || matches!(self.site.kind, Kind::Mirrored { .. });
+            let has_mirror = options.mirror.is_some();
+            let can_fetch =
+                options.sent_folder.is_none() && (!has_mirror || self.site.mirror().is_some());
             if !can_fetch {
                 _ = client.cancel(job);
             }
@@ -71,7 +73,14 @@ impl EventLoop<'_> {
                 }
             }
             if can_fetch && !tasks.is_empty() {
-                self.follow(job, OpenJob { tree, is_adopted: true, ..OpenJob::default() }, tasks);
+                if let Some(mirror) = self.site.mirror().filter(|_| has_mirror) {
+                    mirror.serve(job, Vec::new())?;
+                }
+                self.follow(
+                    job,
+                    OpenJob { has_mirror, is_adopted: true, ..OpenJob::default() },
+                    tasks,
+                );
             } else {
                 self.journal.give_up_job(job)?;
             }
@@ -80,11 +89,6 @@ impl EventLoop<'_> {
     }
 }
 
-/// Returns what a job was sent of this machine.
-fn tree_of(client: &Client, job: JobId) -> Result<Option<FileId>, ClientError> {
-    let description = client.whole_description(client.describe_fully(job)?.0.description)?;
-    Ok(description.inputs.iter().find_map(|input| match input.source {
-        InputSource::Tree { tree, .. } if input.name == WORKDIR_INPUT => Some(tree),
-        _ => None,
-    }))
+fn options_of(client: &Client, job: JobId) -> Result<Options, ClientError> {
+    Ok(client.describe_fully(job)?.0.options())
 }

@@ -89,7 +89,7 @@ impl Intake {
         self.tasks.len()
     }
 
-    pub(super) fn has_unread_items(&self) -> bool {
+    fn has_unread_items(&self) -> bool {
         self.receiver.is_some()
     }
 

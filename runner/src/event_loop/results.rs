@@ -4,9 +4,8 @@ use std::borrow::Cow;
 
 use client::logic::answers::OutcomeRange;
 use client::{Arrival, Client, output_length};
-use node::text::first_few;
 use proto::ids::{JobId, TaskIndex};
-use proto::mirror::MirrorReport;
+use proto::mirror::Report;
 use proto::segment::{Output, OutputContent};
 use proto::status::{OutputKind, TaskState};
 use remuda::view::{Cause, Outcomes, error_in, failure_text, plain_text};
@@ -14,9 +13,11 @@ use terminal::connect::OrFail;
 use terminal::failure::Failure;
 
 use super::holding::LAST_SPARE_BYTES;
-use super::{Entry, EventLoop, OpenJob, State};
-use crate::mirror::download::{self, Fetched, Obstacle, Origin, report_in};
+use super::{Entry, EventLoop, State};
+use crate::mirror::homecoming::Origin;
+use crate::mirror::session::{Unwritten, report_in};
 use crate::printer::{STREAMS, shown};
+use crate::resume::journal::Mark;
 use crate::site::Kind;
 use crate::task_stream::{TaskStream, remove_files};
 
@@ -85,44 +86,54 @@ impl EventLoop<'_> {
             self.tally.restarted.add(format!("{:?}", shown(&entry.label)));
         }
         open.has_cancelled_tasks |= outcome.state == TaskState::Cancelled;
-        let client = self.site.cluster.client();
-        let report = open.tree.map(|_| report_in(outputs, client)).transpose().or_fail()?;
+        let cluster = self.site.cluster.clone();
+        let client = cluster.client();
+        let report = open.has_mirror.then(|| report_in(outputs, client)).transpose().or_fail()?;
         let report = report.unwrap_or_default();
-        let gaps = self.site.gaps_in(&report, outputs, open.is_adopted);
+        let is_adopted = open.is_adopted;
+        let origin = Origin {
+            job: entry.job,
+            task: entry.task,
+            is_adopted,
+            is_in_turn: self.site.takes_turns(),
+        };
         match outcome.state {
-            TaskState::Done if gaps.is_empty() => {
-                let OpenJob { tree, is_adopted, .. } = *open;
+            TaskState::Done if report.refused.is_empty() => {
+                let unwritten = self.bring_home(report, outputs, origin)?;
+                let entry = self.entries.get_mut(&position).expect("each task arrives once");
+                // In its turn, the task runs again.
+                if is_adopted
+                    && origin.is_in_turn
+                    && unwritten.as_ref().is_some_and(|it| it.is_conflict)
+                {
+                    entry.is_interrupted = true;
+                    outputs.clear();
+                    return Ok(false);
+                }
                 self.tally.task_count += u64::from(is_adopted);
                 self.tally.done_count += 1;
-                self.tally.unchecked_count += u64::from(gaps.is_incomplete);
-                let Some(tree) = tree else { return Ok(true) };
-                let origin = Origin { job: entry.job, task: entry.task, tree };
-                if entry.label.split(|byte| *byte == b' ').any(|word| word.starts_with(b"/")) {
-                    let names = report.with_way_to_root.iter();
-                    names.for_each(|name| self.tally.respelled.add(format!("{:?}", shown(name))));
+                let Some(unwritten) = unwritten else { return Ok(true) };
+                if is_adopted {
+                    self.unfetched.extend(&entry.keys);
                 }
-                let has_all = self.fetch(outputs, &report, origin)?;
-                if is_adopted && !has_all {
-                    self.unfetched.extend(&self.entries[&position].keys);
-                }
-                return Ok(has_all);
+                self.tally.has_conflicts |= unwritten.is_conflict;
+                self.tally.unwritten.add(unwritten.text);
+                self.jobs.entry(origin.job).and_modify(|open| open.has_unwritten_files = true);
             }
-            _ if open.is_adopted => {
+            _ if is_adopted => {
                 entry.is_interrupted = self.site.is_local() || outcome.state == TaskState::Done;
                 outputs.clear();
             }
             TaskState::Done | TaskState::Failed => {
                 open.has_failures = true;
-                // With `--allow-missing`, a later run takes them as they are.
-                open.has_unwritten_files |= outcome.state == TaskState::Done;
-                let place = if self.site.is_local() {
-                    String::new()
-                } else {
-                    format!(" (job:{}/{})", entry.job, entry.task)
-                };
+                let mut subject = shown(&entry.label).to_string();
+                if !self.site.is_local() {
+                    subject += &format!(" (job:{}/{})", entry.job, entry.task);
+                }
                 let mut reasons = Vec::new();
+                let cause = Cause::of(outcome.cause);
                 if outcome.state == TaskState::Failed {
-                    let how = match Cause::of(outcome.cause) {
+                    let how = match cause {
                         // The run's own worker refuses a second attempt, but the first has started.
                         Some(Cause::NotStarted) if has_restarted && self.site.is_local() => {
                             "lost".to_owned()
@@ -131,12 +142,14 @@ impl EventLoop<'_> {
                     };
                     reasons.push(how + &last_error(client, outputs)?);
                 }
-                if !gaps.is_empty() {
-                    self.progress.hide();
-                    reasons.push(self.tally.gaps.add(&gaps, &self.site.folder));
+                if let Some(mirror) = self.site.mirror().filter(|_| !report.refused.is_empty()) {
+                    reasons.push(mirror.explain(&report.refused));
+                // After these, the files are not what the task has made.
+                } else if !matches!(cause, Some(Cause::DiskFull | Cause::OutputFailed)) {
+                    let unwritten = self.bring_home(report, outputs, origin)?;
+                    reasons.extend(unwritten.map(|it| format!("not written here: {}", it.text)));
                 }
-                let label = shown(&entry.label);
-                self.tally.failures.add(format!("{label}{place}: {}", reasons.join("; ")));
+                self.tally.failures.add(format!("{subject}: {}", reasons.join("; ")));
             }
             _ => {
                 entry.is_interrupted = self.stop.is_requested();
@@ -146,47 +159,24 @@ impl EventLoop<'_> {
         Ok(false)
     }
 
-    /// Returns false if a file cannot be written.
-    fn fetch(
+    /// Applies the changes of a task in a mirror, unless an earlier run has.
+    fn bring_home(
         &mut self,
+        report: Report,
         outputs: &[Output],
-        report: &MirrorReport,
         origin: Origin,
-    ) -> Result<bool, Failure> {
-        let Kind::Mirrored { download, .. } = &mut self.site.kind else { return Ok(false) };
-        let Fetched { deleted, remarkable, with_worker_path, obstacles } =
-            download.fetch(outputs, report, origin).or_fail()?;
-        for (name, arrival) in remarkable {
-            let cases = match arrival {
-                download::Arrival::Plain => continue,
-                download::Arrival::Repeated => &mut self.tally.repeated,
-                download::Arrival::Unlinked => &mut self.tally.unlinked,
-                download::Arrival::MendedLink => &mut self.tally.mended_links,
-                download::Arrival::WithoutOwner => &mut self.tally.without_owner,
-            };
-            cases.add(format!("{:?}", shown(&name)));
+    ) -> Result<Option<Unwritten>, Failure> {
+        let Origin { job, task, .. } = origin;
+        if let Some(is_on_disk) = self.marks.get(&Mark::of(job, task)) {
+            let text = format!(
+                "job:{job}/{task}: this machine stopped soon after its files came, so check them"
+            );
+            return Ok((!is_on_disk).then_some(Unwritten { text, is_conflict: true }));
         }
-        with_worker_path
-            .iter()
-            .for_each(|name| self.tally.worker_paths.add(format!("{:?}", shown(name))));
-        if !deleted.is_empty() {
-            self.tally
-                .deletions
-                .add(first_few(deleted.iter().map(|name| format!("{:?}", shown(name))).collect()));
-        }
-        let mut has_all = true;
-        for (name, obstacle) in obstacles {
-            match obstacle {
-                Obstacle::Hidden => self.tally.hidden.add(origin.address_of(&name)),
-                Obstacle::Cluster(error) => return Err(error).or_fail(),
-                Obstacle::Refused(why) => {
-                    has_all = false;
-                    self.tally.unwritten.add(format!("{}: {why}", origin.address_of(&name)));
-                }
-            }
-        }
-        self.jobs.entry(origin.job).and_modify(|open| open.has_unwritten_files |= !has_all);
-        Ok(has_all)
+        let Some(mirror) = self.site.mirror() else { return Ok(None) };
+        let given_away = report.placements.iter().filter(|placement| placement.has_other_owner);
+        given_away.for_each(|it| self.tally.without_owner.add(format!("{:?}", it.path.0)));
+        mirror.bring_home((report, outputs), origin, &mut self.journal)
     }
 
     fn hold(&mut self, position: u64, streams: Vec<Output>, is_done: bool) -> Result<(), Failure> {

@@ -5,7 +5,6 @@ use std::os::unix::ffi::OsStrExt;
 
 use client::TaskList;
 use proto::description::NUMBERING_VARIABLE;
-use proto::mirror::{PARTIAL_FOLDERS_COLUMN, column_of};
 use remuda::Command;
 
 use crate::command::numbers::{ARRAY_VARIABLE, INDEX_VARIABLE, SEQ_VARIABLE};
@@ -53,8 +52,7 @@ pub(crate) fn command_of(tasks: &mut [Task], is_slurm_array: bool) -> Command {
             words.extend([b"nice".to_vec(), b"-n0".to_vec()]);
         }
         words.extend_from_slice(&task.words);
-        let partial_folders = task.partial_folders.clone();
-        Task { label: task.label.clone(), words, partial_folders, ..Task::default() }
+        Task { label: task.label.clone(), words, ..Task::default() }
     };
     let mut command = with_table(&Vec::from_iter(tasks.iter().map(with_variable)));
     // Only the worker knows the slot.
@@ -84,14 +82,9 @@ fn with_table(tasks: &[Task]) -> Command {
             positions.push(position);
         }
     }
-    let has_partial_folders = tasks.iter().any(|task| !task.partial_folders.is_empty());
-    header.extend(has_partial_folders.then(|| PARTIAL_FOLDERS_COLUMN.to_owned()));
     let row = |task: &Task| {
         let columns = positions.iter().map(|position| &*task.words[*position]);
-        let mut row = Vec::from_iter([task.short_label()].into_iter().chain(columns)).join(&0);
-        row.extend(has_partial_folders.then_some(0));
-        row.extend(column_of(&task.partial_folders));
-        row
+        Vec::from_iter([task.short_label()].into_iter().chain(columns)).join(&0)
     };
     command.list(TaskList::of(Some(header), tasks.iter().map(row))).prefilled();
     command

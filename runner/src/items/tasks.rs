@@ -1,14 +1,10 @@
 //! Groups items into tasks, leaves out those that are done, and fills in their commands.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use parking_lot::Mutex;
 use proto::limits::ARGUMENT_BYTES;
-use proto::mirror::{PartialFolders, column_of};
-use template::shell::FileWords;
 use terminal::failure::Failure;
 
 use crate::command::functions;
@@ -17,8 +13,6 @@ use crate::command::placeholder::{Field, Item};
 use crate::command::template::{Template, line_of};
 use crate::items::sources::{Grouping, Items};
 use crate::mirror::code_check::CodeCheck;
-use crate::mirror::named::{Named, escaped, is_path, name_item, named_in, named_in_task};
-use crate::mirror::patterns::shell_patterns;
 use crate::mirror::scripts::CommandCode;
 use crate::resume::held::HeldStreams;
 use crate::resume::journal::{History, Key};
@@ -58,14 +52,9 @@ pub(crate) struct Task {
     pub(crate) is_text: bool,
     /// The reason why it has no command.
     pub(crate) refusal: Option<String>,
-    /// The paths that a cluster must get for it, or may send back.
-    pub(crate) named: Vec<Named>,
-    /// True if it gets an absolute item as a relative path.
-    pub(crate) is_respelled: bool,
-    /// The patterns that its shells expand in a mirror.
-    pub(crate) patterns: Vec<Vec<u8>>,
-    /// The folders that are sent only in part, and that it may list.
-    pub(crate) partial_folders: PartialFolders,
+    /// The values of its items, until a mirror has opened them, and then the files among them.
+    pub(crate) values: Vec<Vec<u8>>,
+    pub(crate) files: Vec<PathBuf>,
     /// The exported functions that its items name, which may be commands.
     pub(crate) functions: Vec<(String, OsString)>,
     /// Set if an earlier run has done it, but could not print it yet.
@@ -74,23 +63,12 @@ pub(crate) struct Task {
     pub(crate) followers: Vec<Task>,
 }
 
-/// What is needed to name the paths that a mirror must have.
-#[derive(Default)]
-pub(crate) struct Naming {
-    pub(crate) folder: PathBuf,
-    /// The paths in the exported functions that travel with the command.
-    pub(crate) of_functions: BTreeSet<Named>,
-    /// The paths of the items that were read since the last job, even if they are done or must wait. A task
-    /// may look for those of others, and must find the same with `--resume` and `--halt` as without.
-    pub(crate) of_all_items: Arc<Mutex<BTreeSet<Named>>>,
-}
-
 pub(crate) struct Tasks {
     pub(crate) template: Template,
     pub(crate) history: History,
     pub(crate) slot_count: usize,
-    /// Set if tasks run in a mirror of the current folder.
-    pub(crate) naming: Option<Naming>,
+    /// True if tasks run in a mirror of this machine's files.
+    pub(crate) has_mirror: bool,
     /// True if the first value of an item is a number of `--array`, which scripts read as a variable.
     pub(crate) has_array: bool,
     /// True if the command reads [`INDEX_VARIABLE`], so that an item at another place is another task.
@@ -108,8 +86,6 @@ pub(crate) struct Tasks {
     ahead: VecDeque<(Item, usize)>,
     /// The most items of a task of `-X`, once it is known for those.
     share: usize,
-    /// The folders elsewhere of the last item that `-X` has read.
-    last_folders: BTreeSet<PathBuf>,
     task_count: u64,
 }
 
@@ -142,13 +118,6 @@ impl Group {
 }
 
 impl Task {
-    /// Returns true if its row in a job has room for its partial folders.
-    pub(crate) fn fits_row(&self) -> bool {
-        let words = self.words.iter().map(|word| word.len() + 1);
-        self.partial_folders.is_empty()
-            || words.sum::<usize>() + column_of(&self.partial_folders).len() < COMMAND_BYTES
-    }
-
     pub(crate) fn short_label(&self) -> &[u8] {
         &self.label[..self.label.len().min(LABEL_BYTES)]
     }
@@ -160,7 +129,7 @@ impl Tasks {
             template,
             history: History::default(),
             slot_count: launch::dev::core_count() as usize,
-            naming: None,
+            has_mirror: false,
             has_array: false,
             uses_index: false,
             keeps_groups: false,
@@ -171,7 +140,6 @@ impl Tasks {
             grouping,
             ahead: VecDeque::new(),
             share: 0,
-            last_folders: BTreeSet::new(),
             task_count: 0,
         }
     }
@@ -193,11 +161,6 @@ impl Tasks {
                 return Ok(None);
             }
             self.task_count += 1;
-            if let Some(naming) = &self.naming {
-                let named = self.name_paths(&mut items.clone());
-                let elsewhere = Vec::from_iter(named.into_iter().filter(Named::may_lie_elsewhere));
-                naming.of_all_items.lock().extend(elsewhere);
-            }
             let keys = self.undone_keys(&mut items);
             if !keys.is_empty() {
                 return Ok(Some(self.task_of(items, keys)));
@@ -256,10 +219,9 @@ impl Tasks {
         if self.grouping == Grouping::Count(0) {
             items.clear();
         }
-        task.named = self.name_paths(&mut items);
-        task.is_respelled = items
-            .iter()
-            .any(|item| item.typed.as_ref().is_some_and(|typed| !typed.all().eq(item.all())));
+        if self.has_mirror {
+            task.values = items.iter().flat_map(Item::all).map(<[u8]>::to_vec).collect();
+        }
         match self.template.fill(&items, self.task_count) {
             Err(why) => task.refusal = Some(why),
             Ok(filled) if filled.byte_count() > COMMAND_BYTES => {
@@ -279,59 +241,19 @@ impl Tasks {
         if self.sends_functions {
             task.functions.extend(functions::named_in(vec![task.label.clone()]));
         }
-        if let Some(naming) = &self.naming {
-            let of_shell = FileWords::of(&task.words);
-            task.patterns = shell_patterns(&of_shell);
-            let escaped = self.words_with_escaped_paths(items);
-            let of_shell = escaped.as_deref().map_or(of_shell, FileWords::of);
-            let words = escaped.as_ref().unwrap_or(&task.words);
-            task.named.extend(named_in_task(words, &of_shell, &task.patterns, &task.named));
-            task.named.extend(naming.of_functions.iter().cloned());
-            task.named.extend(functions::commands_in(&task.functions).flat_map(|it| named_in(&it)));
-        }
         task
     }
 
-    /// Fills in the command again, if a value is a path that a search of it could part. Other values may be code.
-    fn words_with_escaped_paths(&self, mut items: Vec<Item>) -> Option<Vec<Vec<u8>>> {
-        let mut has_changed = false;
-        for value in items.iter_mut().flat_map(Item::all_mut) {
-            let new = escaped(value);
-            if new != *value && is_path(value) {
-                *value = new;
-                has_changed = true;
-            }
-        }
-        Some(has_changed.then(|| self.template.fill(&items, self.task_count))?.ok()?.words)
-    }
-
-    /// Spells the items as a mirror needs them, and returns their paths.
-    fn name_paths(&self, items: &mut [Item]) -> Vec<Named> {
-        let Some(Naming { folder, .. }) = &self.naming else { return Vec::new() };
-        let values = items.iter_mut().flat_map(|item| {
-            if item.all().any(|value| value.starts_with(b"/")) {
-                item.typed = Some(Box::new(item.clone()));
-            }
-            item.all_mut()
-        });
-        values.flat_map(|value| name_item(value, folder)).collect()
-    }
-
     fn fitting_items(&mut self) -> Result<Vec<Item>, Failure> {
-        let above = self.naming.iter().flat_map(|naming| naming.folder.ancestors());
-        let above = column_of(&above.map(|folder| (folder.to_owned(), 0)).collect());
-        let fixed_bytes = self.bytes_of(&[]) + above.len();
+        let fixed_bytes = self.bytes_of(&[]);
         if self.ahead.is_empty() {
             let mut held_bytes = 0;
             while held_bytes < FILLED_BYTES * HELD_COMMANDS
                 && let Some(item) = self.items.next().transpose()?
             {
                 // Each of its words also needs a blank, which a single item does not show.
-                let mut sent = item.clone();
-                let named = self.name_paths(std::slice::from_mut(&mut sent));
-                let twice = [sent.clone(), sent];
+                let twice = [item.clone(), item.clone()];
                 let bytes = self.bytes_of(&twice).saturating_sub(self.bytes_of(&twice[1..])).max(1);
-                let bytes = bytes + self.bytes_of_new_folders(&named);
                 held_bytes += bytes;
                 self.ahead.push_back((item, bytes));
             }
@@ -372,19 +294,6 @@ impl Tasks {
             (count, _) = undone.next().filter(|(_, key)| key == wanted)?;
         }
         Some(count)
-    }
-
-    /// Estimates what the folders of an item add to a row, if they are sent in part. Those of the item
-    /// before it add nothing.
-    fn bytes_of_new_folders(&mut self, named: &[Named]) -> usize {
-        let Some(Naming { folder: current, .. }) = &self.naming else { return 0 };
-        let elsewhere = named.iter().filter(|named| named.path.starts_with(".."));
-        let folders = elsewhere.flat_map(|named| named.path.ancestors().skip(1));
-        let folders = BTreeSet::from_iter(folders.map(|folder| current.join(folder)));
-        let new = folders.difference(&self.last_folders);
-        let bytes = column_of(&new.map(|folder| (folder.clone(), 0)).collect()).len();
-        self.last_folders = folders;
-        bytes
     }
 
     fn bytes_of(&self, items: &[Item]) -> usize {

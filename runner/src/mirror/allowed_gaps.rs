@@ -1,5 +1,4 @@
-//! The paths of `--allow-missing`. A task's result counts though it has looked for one in vain, or has
-//! listed one that was sent in part.
+//! The paths of `--allow-missing`. Where one would be refused, tasks get the worker's entry.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -14,14 +13,13 @@ pub(crate) struct AllowedGaps {
     names: Vec<Pattern>,
     /// The others, from the root.
     paths: Vec<Pattern>,
-    /// True after `--allow-missing '*'`.
-    pub(crate) has_all: bool,
+    /// The same, read as plain paths.
+    pub(crate) plain: Vec<PathBuf>,
 }
 
 impl AllowedGaps {
     pub(crate) fn of(typed: &[PathBuf], current: &Path) -> AllowedGaps {
-        let has_all = typed.iter().any(|path| path.as_os_str() == "*");
-        let mut all = AllowedGaps { has_all, ..AllowedGaps::default() };
+        let mut all = AllowedGaps::default();
         // A real name may have the signs of a pattern, so each counts both ways.
         let literal = |path: &Path| escape(path.as_os_str().as_bytes());
         for path in typed {
@@ -33,17 +31,20 @@ impl AllowedGaps {
             } else {
                 let as_pattern = without_dots(&Path::new(&literal(current)).join(path));
                 let as_path = literal(&without_dots(&current.join(path)));
+                all.plain.push(without_dots(&current.join(path)));
                 all.paths.extend([&*as_pattern.to_string_lossy(), &as_path].map(Pattern::new));
             }
         }
         all
     }
 
-    /// The path must be absolute.
+    /// Returns true for an absolute path that is allowed, or lies below one.
     pub(crate) fn has(&self, path: &Path) -> bool {
-        let name = path.file_name().unwrap_or_default().as_bytes();
-        self.names.iter().any(|pattern| pattern.matches(name))
-            || self.paths.iter().any(|pattern| pattern.matches(path.as_os_str().as_bytes()))
+        path.ancestors().any(|path| {
+            let name = path.file_name().unwrap_or_default().as_bytes();
+            self.names.iter().any(|pattern| pattern.matches(name))
+                || self.paths.iter().any(|pattern| pattern.matches(path.as_os_str().as_bytes()))
+        })
     }
 }
 
@@ -53,7 +54,7 @@ mod tests {
 
     #[test]
     fn a_name_holds_in_every_folder_and_a_path_in_one() {
-        let typed = [".git", "*.fai", "venv/", "./here", "../data/*.tmp", "/far", "a[1]", ".."];
+        let typed = [".git", "*.fai", "venv/", "./here", "../data/*.tmp", "/far", "a[1]"];
         let allowed = AllowedGaps::of(&typed.map(PathBuf::from), Path::new("/me/[p]"));
         for (path, is_allowed) in [
             ("/me/.git", true),
@@ -64,11 +65,10 @@ mod tests {
             ("/me/data/a.tmp", true),
             ("/far", true),
             ("/me/a[1]", true),
-            ("/me", true),
             ("/me/[p]/in/here", false),
             ("/me/[p]/.gitignore", false),
             ("/me/data", false),
-            ("/far/a", false),
+            ("/far/a", true),
         ] {
             assert_eq!(allowed.has(Path::new(path)), is_allowed, "{path}");
         }

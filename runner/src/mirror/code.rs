@@ -40,47 +40,10 @@ impl Code {
         let commands = lines.flat_map(|line| line.split([';', '|', '&', '(', '`']));
         commands.filter_map(|command| words_from_program(command).next())
     }
-
-    pub(crate) fn copies_current_folder(&self) -> bool {
-        let copies = |command: &str| {
-            let command = Code::typed(command.as_bytes(), true);
-            let mut words = Vec::from_iter(command.words());
-            // The last word of these is where the copy goes.
-            if words.iter().any(|word| ["cp", "rsync"].contains(word)) {
-                words.pop();
-            }
-            command.copies_folders() && words.iter().any(|word| [".", "./", "{//}"].contains(word))
-        };
-        self.lines().flat_map(|line| line.split([';', '|', '&'])).any(copies)
-    }
-
-    /// Returns true if it may copy or pack a folder as a whole.
-    pub(crate) fn copies_folders(&self) -> bool {
-        let copies = |line: &str| {
-            let words = Vec::from_iter(
-                line.split(|letter: char| !letter.is_alphanumeric() && !"-_".contains(letter)),
-            );
-            let has = |word: &str| words.contains(&word);
-            let unpacks = words.windows(2).any(|pair| {
-                pair[0] == "tar" && pair[1].trim_start_matches('-').starts_with(['x', 't'])
-            });
-            ["copytree", "make_archive", "rsync", "tarfile"].into_iter().any(has)
-                || has("tar") && (!unpacks || line.matches("tar ").count() > 1)
-                || (has("cp") || has("zip")) && is_recursive(&words)
-        };
-        self.lines().any(copies)
-    }
-}
-
-fn is_recursive(arguments: &[&str]) -> bool {
-    arguments.iter().any(|word| match word.strip_prefix("--") {
-        Some(name) => ["recursive", "archive", "recurse-paths"].contains(&name),
-        None => word.starts_with('-') && word.contains(['r', 'R', 'a']),
-    })
 }
 
 /// Returns the words of a shell's command, without those before its program.
-pub(crate) fn words_from_program(command: &str) -> impl Iterator<Item = &str> {
+fn words_from_program(command: &str) -> impl Iterator<Item = &str> {
     const BEFORE_PROGRAM: &str = "! { do elif else env exec if nice nohup then time while";
     command.split_whitespace().skip_while(|word| {
         word.contains('=')

@@ -1,25 +1,27 @@
-//! Sends the user's folder to a cluster, and brings the changes of its tasks home.
+//! Serves the files that tasks on a cluster open, and brings their changes home.
+//!
+//! The pure `boundary` decides what may leave and what may change. `grants` widens it by the user's project, items
+//! and flags. The `server` gives workers the `answers`, and `homecoming` applies a task's report as a `transaction`.
+//! `session` joins them for one run. The rest reads the command, which can only stop a run.
 
-pub(crate) mod allowed_gaps;
-pub(crate) mod appends;
+mod allowed_gaps;
+mod answers;
+mod boundary;
 pub(crate) mod code;
 pub(crate) mod code_check;
-pub(crate) mod databases;
-pub(crate) mod download;
-pub(crate) mod gaps;
-pub(crate) mod mentions;
-pub(crate) mod named;
-pub(crate) mod partial_folders;
-pub(crate) mod path_texts;
+mod covers;
+mod entries;
+pub(crate) mod grants;
+pub(crate) mod homecoming;
+mod installations;
+pub(crate) mod language;
 pub(crate) mod paths;
-pub(crate) mod patterns;
 pub(crate) mod program;
-pub(crate) mod python_scripts;
-pub(crate) mod replacing;
+mod remarks;
+mod replacing;
 pub(crate) mod scripts;
-pub(crate) mod selection;
-pub(crate) mod sent_trees;
-pub(crate) mod sqlite;
-pub(crate) mod unsent_names;
-pub(crate) mod unsent_variables;
-pub(crate) mod upload;
+mod server;
+pub(crate) mod session;
+pub(crate) mod transaction;
+mod trash;
+mod unsent_variables;

@@ -1,7 +1,6 @@
 //! What the text of a path means to a run on a cluster.
 
 use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{Access, access};
@@ -9,10 +8,12 @@ use rustix::fs::{Access, access};
 /// Each machine has its own files there.
 const KERNEL_FOLDERS: [&str; 3] = ["/dev", "/proc", "/sys"];
 
-/// Returns the way from a folder to a path. It begins with a dot, so that it is no flag.
-pub(crate) fn relative(path: &Path, folder: &Path) -> PathBuf {
+/// Returns a path as the user would type it in a folder.
+pub(crate) fn typed_from(path: &Path, folder: &Path) -> String {
     let way = node::files::relative(path, folder);
-    if way.starts_with("..") { way } else { Path::new(".").join(way) }
+    let way = if way.as_os_str().is_empty() { Path::new(".") } else { &way };
+    let is_near = !way.starts_with("../../..");
+    node::text::quoted(&if is_near { way } else { path }.to_string_lossy())
 }
 
 /// Returns the path by which the user's shell knows the current folder, if that has links.
@@ -36,14 +37,10 @@ pub(crate) fn without_dots(path: &Path) -> PathBuf {
     plain
 }
 
-pub(crate) fn is_hidden(name: &OsStr) -> bool {
-    name.as_bytes().starts_with(b".") && name != "." && name != ".."
-}
-
-/// Returns true if a link to this target means the worker's own file, as that of a venv to its Python.
-pub(crate) fn is_of_worker(target: &Path) -> bool {
-    is_of_kernel(target)
-        || ["/usr", "/bin", "/lib", "/etc"].iter().any(|folder| target.starts_with(folder))
+/// Returns true for an absolute path without `..`, whose folders are no links. Workers may name only such paths.
+pub(crate) fn is_direct(path: &Path) -> bool {
+    let is_real = |folder: &Path| folder.canonicalize().is_ok_and(|real| real == folder);
+    path.is_absolute() && path.file_name().is_some() && path.parent().is_some_and(is_real)
 }
 
 pub(crate) fn is_of_kernel(path: &Path) -> bool {
@@ -53,5 +50,9 @@ pub(crate) fn is_of_kernel(path: &Path) -> bool {
 /// Returns the file that a shell with this `PATH` starts.
 pub(crate) fn program_in(path: &OsStr, name: &str) -> Option<PathBuf> {
     let mut files = std::env::split_paths(path).map(|folder| folder.join(name));
-    files.find(|file| file.is_file() && access(file, Access::EXEC_OK).is_ok())
+    files.find(|file| is_program(file))
+}
+
+pub(crate) fn is_program(file: &Path) -> bool {
+    file.is_file() && access(file, Access::EXEC_OK).is_ok()
 }

@@ -6,7 +6,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use client::Code;
-use terminal::failure::Failure;
 use terminal::output;
 
 use crate::command::functions;
@@ -68,8 +67,8 @@ pub(crate) fn hint_for_unknown(flags: &Run) -> Option<String> {
         .then(|| format!("if {name} is a function of your shell, `export -f {name}` comes first"))
 }
 
-/// Says so if this shell finds a program of the command in its venv or in the current folder. A worker has
-/// another one with that name.
+/// Says so if this shell finds a program of the command in its venv or in the current folder. With
+/// `--in-place`, a worker has another one with that name.
 pub(crate) fn note_own(
     flags: &Run,
     folder: &Path,
@@ -105,57 +104,4 @@ pub(crate) fn note_own(
 
 fn is_bare_script(file: &Path) -> bool {
     scripts::magic_of(file).is_some_and(|magic| !matches!(&magic, b"#!" | b"\x7fE"))
-}
-
-/// Fails if tasks in a mirror would look for programs under the absolute path of the current folder. Without
-/// a word, they would get those of the worker.
-pub(crate) fn refuse_absolute_search(
-    flags: &Run,
-    folder: &Path,
-    command: &CommandCode,
-    variables: &[(String, OsString)],
-) -> Result<(), Failure> {
-    const HINT: &str = "name the program by a relative path, as in --include venv venv/bin/python; \
-                        on a shared disk, --in-place works";
-    if let Some(venv) = activated_venv(flags, command) {
-        let text = format!("`activate` has the absolute path of {venv:?}, which workers lack");
-        return Err(Failure::usage(text).hint(HINT));
-    }
-    for (name, value) in variables.iter().filter(|(name, _)| name.ends_with("PATH")) {
-        let is_inside = |entry: &PathBuf| {
-            entry.is_absolute()
-                && entry.is_dir()
-                && entry.canonicalize().is_ok_and(|real| real.starts_with(folder))
-        };
-        if let Some(entry) = std::env::split_paths(value).find(is_inside) {
-            let text =
-                format!("{name} has {}, but workers have this folder elsewhere", entry.display());
-            return Err(Failure::usage(text)
-                .hint(format!("write that folder as a relative path, or {HINT}")));
-        }
-    }
-    Ok(())
-}
-
-/// Returns a venv that travels with the tasks, if the command or its scripts may activate it.
-fn activated_venv(flags: &Run, command: &CommandCode) -> Option<PathBuf> {
-    let text = Vec::from_iter(command.shell_texts()).join("\n").replace(['"', '\''], "");
-    let lines = template::shell::lines_without_comments(&text);
-    let mut commands = lines.flat_map(|line| line.split([';', '&', '|']));
-    commands.find_map(|command| {
-        let (before, _) = command.split_once("/bin/activate")?;
-        let mut words =
-            before.split_whitespace().skip_while(|word| !["source", "."].contains(word));
-        let venv = Path::new(words.nth(1)?);
-        let is_venv = |folder: &&Path| folder.join("pyvenv.cfg").is_file();
-        // A computed path can lead only to one that is included.
-        let included = if before.contains('$') { &flags.include[..] } else { &[] };
-        let included = included.iter().map(PathBuf::as_path);
-        Some(venv)
-            .filter(|venv| venv.is_relative())
-            .into_iter()
-            .chain(included)
-            .find(is_venv)
-            .map(Path::to_owned)
-    })
 }

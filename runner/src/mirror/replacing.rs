@@ -3,14 +3,12 @@
 use std::collections::HashMap;
 use std::ffi::CStr;
 use std::fs::{self, Metadata};
-use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use node::clock::Clock;
 use proto::time::{Duration, Instant};
-use rustix::fs::{CWD, RenameFlags, XattrFlags, lgetxattr, llistxattr, lsetxattr, renameat_with};
-use rustix::io::Errno;
+use rustix::fs::{XattrFlags, lgetxattr, llistxattr, lsetxattr};
 
 /// The most that Linux allows for the list of a file's extended attributes, and for each value.
 const ATTRIBUTE_BYTES: usize = 64 << 10;
@@ -18,24 +16,12 @@ const ATTRIBUTE_BYTES: usize = 64 << 10;
 /// The pause between two searches for open files, each of which reads much of `/proc`.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Moves `new` to a path, and returns true, if that still has what a check has `found` there. Another run may
-/// write the same file at the same moment.
-pub(crate) fn replace(new: &Path, path: &Path, found: Option<&Metadata>) -> io::Result<bool> {
-    let version = |it: &Metadata| (it.ino(), it.mode(), it.len(), it.mtime(), it.mtime_nsec());
-    let is_as_found =
-        |at: &Path| at.symlink_metadata().ok().as_ref().map(version) == found.map(version);
-    if !is_as_found(path) {
-        return Ok(false);
-    }
-    let flags = if found.is_some() { RenameFlags::EXCHANGE } else { RenameFlags::NOREPLACE };
-    match renameat_with(CWD, new, CWD, path, flags) {
-        Ok(()) if is_as_found(new) => Ok(true),
-        Ok(()) => fs::rename(new, path).map(|()| false),
-        Err(Errno::EXIST) => Ok(false),
-        // NFS has neither flag.
-        Err(Errno::INVAL | Errno::NOSYS) => fs::rename(new, path).map(|()| true),
-        Err(error) => Err(error.into()),
-    }
+/// Returns true for the file into which this process prints.
+pub(crate) fn is_own_stream(found: &Metadata) -> bool {
+    [rustix::stdio::stdout(), rustix::stdio::stderr()]
+        .into_iter()
+        .flat_map(rustix::fs::fstat)
+        .any(|stream| stream.st_ino == found.ino() && stream.st_dev == found.dev())
 }
 
 /// Copies the access list and the other extended attributes, as far as this user may.
@@ -89,35 +75,4 @@ impl Writers {
 
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Barrier;
-
-    use super::*;
-
-    #[test]
-    fn of_two_writers_that_have_found_the_same_only_one_replaces_it() {
-        let place = tempfile::tempdir().unwrap();
-        for round in 0..400 {
-            let path = place.path().join(round.to_string());
-            if round % 2 == 0 {
-                fs::write(&path, "old").unwrap();
-            }
-            let found = path.symlink_metadata().ok();
-            let start = Barrier::new(2);
-            let write = |text: &'static str| {
-                let new = path.with_extension(text);
-                fs::write(&new, text).unwrap();
-                start.wait();
-                replace(&new, &path, found.as_ref()).unwrap().then_some(text)
-            };
-            let winners = std::thread::scope(|scope| {
-                let other = scope.spawn(|| write("a"));
-                Vec::from_iter(write("b").into_iter().chain(other.join().unwrap()))
-            });
-            assert_eq!(winners, [fs::read_to_string(&path).unwrap()]);
-        }
-    }
 }

@@ -2,16 +2,16 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::Read;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use template::shell::{self, Reader};
 
 use crate::command::functions;
 use crate::mirror::code::Code;
-use crate::mirror::named::named_in;
 use crate::mirror::paths::{is_of_kernel, program_in};
 
 /// A larger file is not read as a script.
@@ -24,14 +24,9 @@ const SCRIPTS: usize = 256;
 const ENDINGS: &str = "R awk cfg ini jl js json lua php pl py rb sh toml yaml yml";
 
 /// Returns the text of a file, if it may be a script in any language.
-pub(crate) fn text_of(path: &Path) -> Option<String> {
+fn text_of(path: &Path) -> Option<String> {
     path.metadata().ok().filter(|it| it.is_file() && it.len() <= SCRIPT_BYTES)?;
     node::text::read(path).ok()
-}
-
-/// Returns the text of a file, if it is a shell's script.
-pub(crate) fn shell_text_of(path: &Path) -> Option<String> {
-    text_of(path).filter(|text| looks_like_shell(path, text))
 }
 
 fn looks_like_shell(path: &Path, text: &str) -> bool {
@@ -72,7 +67,7 @@ impl CommandCode {
     }
 
     /// Returns true if a word occurs in that code, or in a script that it names by an absolute path or that the
-    /// `PATH` leads to. Those are not sent to a cluster, but tasks may well have them.
+    /// `PATH` leads to.
     pub(crate) fn has_anywhere(&self, word: &str) -> bool {
         let line = self.line();
         let path = std::env::var_os("PATH").unwrap_or_default();
@@ -86,12 +81,6 @@ impl CommandCode {
         let all = || self.all().chain([&line]);
         let mut elsewhere = all().flat_map(calls_of).filter_map(|call| call.code());
         all().any(|code| code.text.contains(word)) || elsewhere.any(|code| code.text.contains(word))
-    }
-
-    /// Returns the command's words, and the texts of the functions and shell scripts that it calls.
-    pub(crate) fn shell_texts(&self) -> impl Iterator<Item = &str> {
-        let of_shell = self.called().iter().filter(|code| code.is_of_shell);
-        self.typed.iter().chain(of_shell).map(|code| code.text.as_str())
     }
 }
 
@@ -107,8 +96,10 @@ fn called_by(typed: &[Vec<u8>]) -> Vec<Code> {
     let mut all = Vec::from_iter(functions.iter().map(|text| Code::typed(text, true)));
     let words = [typed, &functions].concat();
     let command = line_of(&words);
-    let mut unread =
-        Vec::from_iter(named_in(&words).into_iter().map(|named| command.call_of(named.path)));
+    let whole = words.iter().map(|word| Path::new(OsStr::from_bytes(word)));
+    let parts = command.words().flat_map(|word| word.split('=')).map(Path::new);
+    let named = BTreeSet::from_iter(whole.chain(parts).filter(|path| path.is_relative()));
+    let mut unread = Vec::from_iter(named.into_iter().map(|path| command.call_of(path.into())));
     unread.extend(command.calls());
     let mut seen = BTreeSet::new();
     while all.len() < SCRIPTS

@@ -1,6 +1,6 @@
 //! Remembers which items of a command in a folder are done, for `--resume`.
 //!
-//! Each run appends to a file of its own, which holds only digests and the UUIDs of jobs. A run without
+//! Each run appends to a file of its own, which holds digests and the UUIDs of jobs. A run without
 //! `--resume` makes its items undone. If it has not come to the end of its items, that holds for all.
 
 mod history;
@@ -26,6 +26,7 @@ use crate::resume::held::{Copies, HeldStreams};
 
 const JOURNALS: &str = "journals";
 const MARK_EXTENSION: &str = "writer";
+const ITEMS_EXTENSION: &str = "items";
 const CLAIMS_LOCK: &str = "claims.lock";
 
 const RECORD_BYTES: usize = 17;
@@ -40,6 +41,16 @@ const TICK_INTERVAL: Duration = Duration::from_secs(40);
 /// The digest of an item. It is short, because `--resume` holds millions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Key([u8; 12]);
+
+/// Stands for a task whose changes have come home.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Mark(pub(crate) u128);
+
+impl Mark {
+    pub(crate) fn of(job: JobId, task: u64) -> Mark {
+        Mark(job.0 ^ u128::from(task))
+    }
+}
 
 /// A record is one of these letters, and 16 bytes.
 mod kind {
@@ -71,6 +82,8 @@ mod kind {
     pub(super) const TO_PRINT: u8 = b'W';
     /// The tasks use their numbers, which their keys then hold. The record has the slots by which `-X` groups them.
     pub(super) const NUMBERED: u8 = b'N';
+    /// A [`super::Mark`].
+    pub(super) const WRITTEN: u8 = b'B';
     pub(super) const ALL_SUBMITTED: u8 = b'A';
     pub(super) const TICK: u8 = b'K';
     pub(super) const END: u8 = b'E';
@@ -166,6 +179,14 @@ impl Journals {
         Ok(history)
     }
 
+    /// Returns the values that [`Journal::add_items`] has got.
+    pub(crate) fn items(&self) -> Vec<Vec<u8>> {
+        let lists = self.paths().flat_map(|path| fs::read(path.with_extension(ITEMS_EXTENSION)));
+        lists
+            .flat_map(|list| Vec::from_iter(list.split(|byte| *byte == 0).map(<[u8]>::to_vec)))
+            .collect()
+    }
+
     /// Returns the journals, the oldest first.
     fn paths(&self) -> impl Iterator<Item = PathBuf> {
         entries_of(&self.0).into_iter().filter(|path| is_journal(path))
@@ -210,6 +231,28 @@ impl Journals {
 }
 
 impl Journal {
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Records items outside the project. A run that takes these jobs over must open them before it reads its own.
+    pub(crate) fn add_items(&self, values: &[Vec<u8>]) -> Result<(), Failure> {
+        if values.is_empty() {
+            return Ok(());
+        }
+        let list = File::options()
+            .append(true)
+            .create(true)
+            .open(self.path.with_extension(ITEMS_EXTENSION));
+        list.and_then(|mut list| list.write_all(&[&values.join(&0)[..], &[0]].concat()))
+            .context(writing)
+    }
+
+    pub(crate) fn add_mark(&mut self, mark: Mark) -> Result<(), Failure> {
+        self.add(kind::WRITTEN, mark.0)?;
+        self.flush()
+    }
+
     /// Records a job before it is submitted.
     pub(crate) fn add_job<'a>(
         &mut self,
@@ -334,6 +377,10 @@ pub fn jobs_in_use() -> Result<BTreeSet<JobId>, Failure> {
     Ok(jobs)
 }
 
+pub(crate) fn has_mark(journal: &Path, mark: Mark) -> bool {
+    records(journal).is_ok_and(|mut all| all.any(|record| record == (kind::WRITTEN, mark.0)))
+}
+
 fn name_of(place: &str, folder: &Path, command: &[Vec<u8>]) -> String {
     let place = [place.as_bytes(), folder.as_os_str().as_encoded_bytes()];
     format!("{:024x}", Key::of(place.into_iter().chain(command.iter().map(Vec::as_slice))).number())
@@ -364,7 +411,10 @@ fn is_journal(path: &Path) -> bool {
 }
 
 fn is_copy(path: &Path) -> bool {
-    !is_journal(path) && !is_mark(path) && !path.ends_with(CLAIMS_LOCK)
+    !is_journal(path)
+        && !is_mark(path)
+        && !path.ends_with(CLAIMS_LOCK)
+        && path.extension().is_none_or(|it| it != ITEMS_EXTENSION)
 }
 
 /// Returns true for the mark of a writer.

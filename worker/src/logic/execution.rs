@@ -124,7 +124,7 @@ impl Worker {
             let job_age = if description.is_of_local_run() {
                 Some(now.since(since()).min(LOCAL_RUN_AGE))
             } else {
-                (is_call || options.mirrored.is_some() || options.step_plan.is_some())
+                (is_call || options.mirror.is_some() || options.step_plan.is_some())
                     .then(|| now.since(since()))
             };
             let written = Written {

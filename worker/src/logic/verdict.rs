@@ -23,7 +23,7 @@ pub(crate) enum End {
     Invalid(Cause),
     /// This worker lacks the program, the interpreter or the user.
     Unfit,
-    /// This worker does not see the folder of `--in-place`.
+    /// This worker does not see the folder of `--in-place`, or for now that of `remuda run`.
     NoFolder,
     /// The machine or storage has failed, or the result is unknown.
     Broken(Cause),

@@ -28,7 +28,7 @@ use super::outputs::gathering;
 use super::outputs::listing::Private;
 use super::outputs::remains::Remains;
 use super::process::conclusion::{Conclusion, FAILURE_PAUSE, conclude, reads_of};
-use super::process::invocation::{end_variable, progress};
+use super::process::invocation::{Invocation, end_variable, progress};
 use super::process::program_watch::ProgramWatch;
 use super::process::startup::Startup;
 use super::process::supervision::{Ended, Supervision};
@@ -129,7 +129,8 @@ impl CommandRuntime {
             .map(|resumed| Saver::start(context, task, folder, resumed, old(), &wake, cancel));
         let mut saver = saver.transpose()?;
         let software = setup.software.as_ref();
-        let invocation = setup.invocation(context, task, folder, view);
+        let mirror = stage.sources.mirror.as_ref();
+        let invocation = Invocation { mirror, ..setup.invocation(context, task, folder, view) };
         let mut command = invocation.command()?;
         if self.program.differs(task.spec, &command.program) {
             notes.push(Code::ChangedProgram, [CHANGED_PROGRAM]);
@@ -140,6 +141,10 @@ impl CommandRuntime {
             enclosed =
                 Some(paths.enclose(&mut command, enclosed.as_ref().unwrap_or(&context.spawner)));
         }
+        if let Some(mirror) = mirror {
+            enclosed =
+                Some(mirror.enclose(&mut command, enclosed.as_ref().unwrap_or(&context.spawner)));
+        }
         context.attachment.as_ref().map(|attachment| attachment.admit(task)).transpose()?;
         // Dropped on every path, which also kills processes that left the task's process group.
         let cgroup = self.context.spawner.cgroup(task.memory_bytes);
@@ -149,11 +154,12 @@ impl CommandRuntime {
             entrance,
             ReportStart::No,
         )?;
-        let has_mount = view.is_some_and(JobInputs::has_data) || software.is_some();
+        let has_mount =
+            view.is_some_and(JobInputs::has_data) || software.is_some() || mirror.is_some();
         let watched = has_mount.then(|| TaskReads::of(running.helper_pid()));
         let reads = || {
             let Some(watched) = &watched else { return Reads::Complete };
-            if prepared.is_disturbed() {
+            if prepared.is_disturbed() || mirror.is_some_and(Mirror::has_trouble) {
                 return Reads::Interrupted;
             }
             context.inputs.remount_if_notified();
@@ -163,9 +169,7 @@ impl CommandRuntime {
             let shared = prepared.failed_reads() - failed_before + of_software;
             reads_of(shared + own, own)
         };
-        let lookups = stage.sources.mirror.as_ref().map(|mirror| &mirror.lookups);
-        let supervision =
-            Supervision::new(context, task, cancel, running, cgroup.as_ref(), lookups);
+        let supervision = Supervision::new(context, task, cancel, running, cgroup.as_ref());
         let ended = supervision.wait(folder, &wake, saver.as_mut(), &reads);
         drop(cgroup);
         if has_mount && !ended.as_ref().is_ok_and(|ended| ended.end == End::Succeeded) {
@@ -182,7 +186,19 @@ impl CommandRuntime {
             around.save_met_outage = saves.last_met_outage;
             notes.push(Code::Checkpoint, saves.notice());
         }
-        let mut ended = ended?;
+        let mut ended = match &mut stage.sources.mirror {
+            Some(mirror) if !cancel.is_cancelled() => {
+                mirror.finish(&context.views, folder)?;
+                ended.map_err(|error| match error {
+                    // No other worker would get the program either.
+                    RunError::Unfit(why) if mirror.has_refusals() => {
+                        RunError::Task(Cause::NotStarted, why)
+                    }
+                    error => error,
+                })?
+            }
+            _ => ended?,
+        };
         if ended.left_no_processes
             && let Some(paths) = setup.stable_paths.as_ref()
         {
@@ -196,8 +212,6 @@ impl CommandRuntime {
             tracing::debug!(%error, "cannot remove a task's pid file");
         }
         notes.coded().for_each(|(code, text)| folder.explain(&write_notice(code, text)));
-        // The worker's own searches of the folder would count too.
-        stage.sources.mirror.as_ref().map(Mirror::listed);
         if matches!(ended.end, End::Failed { .. }) {
             around.disk = folder.examine_disk(
                 task,
@@ -361,8 +375,10 @@ impl CommandRuntime {
             step.take_notices().iter().for_each(|notice| folder.explain(notice));
         }
 
-        // The report of a flow's task is yet to be written into that folder.
-        let trace = folder.look(left_no_processes && stage.sources.step.is_none());
+        // A report is yet to be written into that folder.
+        let has_report = stage.sources.step.is_some()
+            || stage.sources.mirror.as_ref().is_some_and(|mirror| mirror.changes.is_some());
+        let trace = folder.look(left_no_processes && !has_report);
         if left_no_processes && !task.spec.description.keep_scratch {
             stage.sources.private = Private::All;
         }
@@ -398,7 +414,7 @@ impl CommandRuntime {
         }
         let trace = if left_no_processes && !stage.has_layer() { Some(trace) } else { None };
         if let Some(mirror) = stage.sources.mirror.take_if(|_| left_no_processes) {
-            mirror.recycle(&self.context.spare_copies, cancel);
+            mirror.recycle(&self.context.views, cancel);
         }
         drop((stage, listed));
         let cleared = match task.spec.description.keep_scratch {

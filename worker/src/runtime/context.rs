@@ -19,7 +19,7 @@ use super::attachment::Attachment;
 use super::calls::pool::Pool;
 use super::cancel::Cancel;
 use super::error::RunError;
-use super::mirrors::mirror_copy::SpareCopies;
+use super::mirrors::views::Views;
 use super::outputs::delivery::Delivery;
 use super::outputs::leftovers::WarnedJobs;
 use super::outputs::storage_view::StorageView;
@@ -67,7 +67,7 @@ pub struct RuntimeContext {
     pub(super) read_jobs: Arc<ReadJobs>,
     pub(super) census: Arc<LastCensus>,
     pub(super) warned_jobs: WarnedJobs,
-    pub(crate) spare_copies: Arc<SpareCopies>,
+    pub(crate) views: Arc<Views>,
     /// Set if the worker is a child of `remuda run`.
     pub(crate) attachment: Option<Arc<Attachment>>,
     /// The provider of the tasks' inputs.
@@ -128,7 +128,7 @@ impl RuntimeContext {
             contact: Arc::default(),
             read_jobs: Arc::default(),
             census: Arc::default(),
-            spare_copies: Arc::new(SpareCopies::new(clock, client.clone(), spawner.folder())),
+            views: Arc::new(Views::new(clock, client.clone(), spawner.folder())),
             warned_jobs: WarnedJobs::default(),
             attachment: None,
             storage: Arc::new(StorageView::new(clock, &client)),
@@ -155,6 +155,17 @@ impl RuntimeContext {
     /// Returns an empty delivery for the outputs of a task.
     pub(super) fn delivery(&self, task: &Task<'_>) -> Delivery {
         Delivery::new(self.storage.clone(), task.id(), task.spec.description.output_replicas())
+    }
+
+    /// Returns the home folder of the user of tasks, if they have one of their own.
+    pub(super) fn home(&self) -> Option<PathBuf> {
+        let of_account = self.account.iter().find(|(name, _)| *name == "HOME");
+        let of_account = of_account.map(|(_, home)| PathBuf::from(home));
+        match self.spawner.user() {
+            None => std::env::var_os("HOME").map(PathBuf::from).or(of_account),
+            // The worker's home belongs to another user.
+            Some(_) => of_account.filter(|_| self.is_system_user),
+        }
     }
 
     pub(super) fn cluster(&self) -> String {

@@ -24,6 +24,8 @@ pub(crate) enum RunError {
     Cancelled,
     /// This worker cannot see the folder of `--in-place`.
     NoFolder(PathBuf),
+    /// The `remuda run` that has the task's files does not answer.
+    CallerAway,
     /// The spawn helper died, so the result is unknown.
     HelperDied,
 }

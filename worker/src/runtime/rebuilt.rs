@@ -61,6 +61,10 @@ impl Rebuilding {
         data: &Path,
         visit: impl FnOnce(&RebuiltTask<'_>) -> io::Result<T>,
     ) -> io::Result<T> {
+        if self.spec.options.mirror.is_some() {
+            let text = "the files of this task are on the machine of its `remuda run`: run its command there";
+            return Err(io::Error::other(text));
+        }
         let clock = Clock::start();
         let client = Arc::new(client);
         let spawner = Spawner::open(data, HelperProgram::this_one(None))?;
@@ -209,6 +213,8 @@ fn described(error: RunError) -> io::Error {
             "this machine lacks {}, the folder of --in-place",
             path.display()
         )),
-        RunError::Cancelled | RunError::HelperDied => io::ErrorKind::Interrupted.into(),
+        RunError::Cancelled | RunError::CallerAway | RunError::HelperDied => {
+            io::ErrorKind::Interrupted.into()
+        }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use client::{Code, Notes};
 use proto::flow::INPUTS_FOLDER;
+use proto::status::Cause;
 use template::PlaceholderValues;
 
 use super::attachment::Attachment;
@@ -17,6 +18,7 @@ use super::folders::stable_paths::{StablePaths, UNSTABLE};
 use super::inputs::input_search::InputSearch;
 use super::inputs::per_task_inputs::PerTaskInputs;
 use super::mirrors::mirror::Mirror;
+use super::mirrors::views::Host;
 use super::process::invocation::Invocation;
 use super::process::software::{Software, Wish};
 use super::process::startup::Startup;
@@ -56,7 +58,12 @@ impl Setup {
     ) -> Result<Setup, RunError> {
         let description = &task.spec.description;
         let options = &task.spec.options;
-        folder.keeps_whole_stderr = options.mirrored.is_some() || description.is_of_local_run();
+        if options.sent_folder.is_some() {
+            let text =
+                "this job is of a `remuda run` of 0.5.0: upgrade that program, and run it again";
+            return Err(RunError::Task(Cause::NotStarted, text.to_owned()));
+        }
+        folder.keeps_whole_stderr = options.mirror.is_some() || description.is_of_local_run();
         let origin = origin(description, task.index)?;
         let mut places = values(description, options, origin, prepared.line(origin, cancel)?)?;
         stage.find_step(task, prepared.view())?;
@@ -132,16 +139,20 @@ impl Setup {
         if options.autosaves && stable_paths.is_none() {
             notes.push(Code::Checkpoint, [UNSTABLE.to_owned()]);
         }
-        if let Some(start) = &options.mirrored
-            && let Some(view) = view
-        {
-            let mut mirror = Mirror::provide(start, view, folder, &context.spare_copies, cancel)?;
-            mirror.watch_listings(&places)?;
-            stage.sources.mirror = Some(mirror);
-        }
         let is_attached = description.is_of_local_run() && context.attachment.is_some();
         let start = if is_attached { &Attachment::start()? } else { &options.start };
         stage.set_start(start, view, folder, cancel)?;
+        let wish = Wish::of(task.spec, start)?;
+        let software = wish.map(|wish| context.provide(&wish, startup, cancel)).transpose()?;
+        let mut start = stage.sources.start.clone().unwrap_or_else(|| folder.scratch());
+        if let Some(plan) = &options.mirror {
+            let worker = (host_of(context, software.as_ref()), context.inputs.cache());
+            let job = (task.spec.job, &**plan);
+            let mirror = Mirror::provide(&context.views, job, worker, folder, cancel)?;
+            start = mirror.start();
+            inputs = mirror.seen(&inputs);
+            stage.sources.mirror = Some(mirror);
+        }
         stage.watch_leftovers(task.spec, &places, view, folder, &context.warned_jobs);
         if options.keeps_only_changed {
             stage.record_old_files(folder, context.clock, cancel)?;
@@ -156,11 +167,9 @@ impl Setup {
             places,
             arguments,
             inputs,
-            start: stage.sources.start.clone().unwrap_or_else(|| folder.scratch()),
+            start,
             mount: mount.map(Path::to_owned).unwrap_or_default(),
-            software: Wish::of(task.spec, start)?
-                .map(|wish| context.provide(&wish, startup, cancel))
-                .transpose()?,
+            software,
             resumed,
             stable_paths,
             notes,
@@ -175,8 +184,8 @@ impl Setup {
         view: Option<&'a JobInputs>,
     ) -> Invocation<'a> {
         let Setup { places, inputs, start, mount, software, .. } = self;
-        // Only a process in an image sees the folders of its PATH.
-        let looks_up = software.is_none();
+        // Only a process in an image or a mirror sees the folders of its PATH.
+        let looks_up = software.is_none() && task.spec.options.mirror.is_none();
         let software = software.as_ref();
         let step_arguments = self.arguments.as_deref();
         Invocation {
@@ -190,8 +199,22 @@ impl Setup {
             mount,
             context,
             software,
+            mirror: None,
             looks_up,
         }
+    }
+}
+
+fn host_of(context: &RuntimeContext, software: Option<&Software>) -> Host {
+    let root = software.map(|software| &software.startup.root);
+    let image = root.and_then(|root| root.image.clone());
+    let tasks = context.spawner.folder();
+    Host {
+        data: tasks.parent().unwrap_or(tasks).to_owned(),
+        home: if image.is_none() { context.home() } else { None },
+        image,
+        has_conda: root.is_some_and(|root| root.conda.is_some()),
+        user: context.spawner.user(),
     }
 }
 

@@ -116,7 +116,7 @@ impl Stage {
 
     /// Returns true if the task may write into an overlay. Other mounts leave only their empty mount points.
     pub(super) fn has_layer(&self) -> bool {
-        self.layer.is_some() || self.sources.mirror.is_some()
+        self.layer.is_some()
     }
 
     /// Records what matches the patterns before the task starts, for `--only-changed`.
@@ -224,10 +224,6 @@ impl Stage {
         folder: &TaskFolder,
         cancel: &Cancel,
     ) -> Result<(), RunError> {
-        if let Some(mirror) = &self.sources.mirror {
-            self.sources.start = Some(mirror.root.join(&mirror.start));
-            return Ok(());
-        }
         self.sources.is_in_place = matches!(start, Start::InPlace(_));
         self.sources.start = match (start, view) {
             (Start::Scratch, _) => None,

@@ -34,6 +34,9 @@ const LIVE_SET_BYTES: u64 = 256;
 /// The environment variable that every task has and that names a path in its folder.
 pub(crate) const OUTPUTS_VARIABLE: &str = "REMUDA_OUTPUTS";
 
+/// Shows whose a process is, if its task has a mirror and so no outputs.
+pub(crate) const FOLDER_VARIABLE: &str = "_REMUDA_FOLDER";
+
 /// The number of attempts to kill processes. Each waits up to [`TIMEOUT`] for one to exit.
 const ROUNDS: usize = 50;
 
@@ -103,7 +106,7 @@ impl Process {
             return false;
         };
         // With checkpoints, only the second has the path that the worker knows.
-        [OUTPUTS_VARIABLE, crate::checkpoint::VARIABLE].iter().any(|name| {
+        [OUTPUTS_VARIABLE, crate::checkpoint::VARIABLE, FOLDER_VARIABLE].iter().any(|name| {
             let prefix = [name.as_bytes(), b"=", folder.as_os_str().as_bytes(), b"/"].concat();
             environment.split(|&byte| byte == 0).any(|variable| variable.starts_with(&prefix))
         })

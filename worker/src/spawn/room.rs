@@ -10,7 +10,7 @@ use std::path::Path;
 use parking_lot::Mutex;
 
 use super::host_files::host_files;
-use super::root::{Entrance, Root, TEMPORARY};
+use super::root::{Entrance, OPEN_TO_ALL, Root};
 use super::user::TaskUser;
 use super::{account, home};
 use crate::runtime::{Changed, TemporaryFolders, remove_folder};
@@ -55,12 +55,10 @@ impl Room {
     /// Returns true if `/tmp` has only the mount points of the root, and the home is as it began.
     pub(super) fn is_clean(&self) -> bool {
         let is_own = |entry: fs::DirEntry| {
-            let seen = TEMPORARY.map(|it| Path::new(it).join(entry.file_name()));
-            self.entrance
-                .root
-                .folders
-                .iter()
-                .any(|folder| seen.iter().any(|it| folder.starts_with(it)))
+            let seen = OPEN_TO_ALL.map(|it| Path::new(it).join(entry.file_name()));
+            let Root { folders, covers, .. } = &self.entrance.root;
+            let mut own = folders.iter().chain(covers.iter().map(|(path, _)| &path.0));
+            own.any(|folder| seen.iter().any(|it| folder.starts_with(it)))
         };
         let folder = &self.entrance.temporary;
         let mut clean_at = self.clean_at.lock();

@@ -15,6 +15,7 @@ use std::sync::LazyLock;
 
 use node::descriptors::path_of;
 use proto::description::CONDA_PREFIX;
+use proto::mirror::RawPath;
 use rustix::mount::{
     MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind_recursive, mount_change,
     mount_remount, unmount,
@@ -30,7 +31,10 @@ use super::user::TaskUser;
 const SHARED: [&str; 5] = ["/proc", "/sys", "/dev", "/etc/resolv.conf", "/etc/hosts"];
 
 /// The paths at which tasks see the helper's own temporary folder.
-pub(super) const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
+const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
+
+/// These must stay writable. If a cover needs a new entry in one, that folder takes its place too.
+pub(super) const OPEN_TO_ALL: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
 
 /// The most links in one path, as in Linux.
 const LINKS: u32 = 40;
@@ -49,12 +53,20 @@ pub(crate) struct Root {
     pub(crate) folders: Vec<PathBuf>,
     /// Further paths of the machine, each with the path at which processes see it.
     pub(crate) bound: Vec<(PathBuf, PathBuf)>,
+    /// The paths at which processes see the entries of a mirror.
+    pub(crate) covers: Vec<(RawPath, Covering)>,
     /// A helper sees only the mounts that are older than itself.
     pub(crate) newest_mount: PathBuf,
     /// These differ if another folder has taken one of the paths. A helper would keep the old one.
     pub(crate) identities: Vec<u64>,
     /// It rises when mounts are made again.
     pub(crate) failure_count: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Covering {
+    Folder(RawPath),
+    Link(RawPath),
 }
 
 /// All that a helper needs to enter a root.
@@ -75,7 +87,13 @@ pub(super) struct Entrance {
 /// The content of a path in the new root.
 enum Content {
     Bound(PathBuf),
-    Written { text: String, mode: u32 },
+    Written {
+        text: String,
+        mode: u32,
+    },
+    Link(PathBuf),
+    /// The place stays free for a cover.
+    Nothing,
 }
 
 impl Entrance {
@@ -99,8 +117,8 @@ impl Entrance {
             // A machine that runs from its initial RAM disk cannot leave it.
             Err(_) => rustix::process::chroot(".")?,
         }
-        // A setuid program of the machine would trust the libraries and the `/etc` of the image.
-        if self.root.image.is_some() {
+        // A setuid program of the machine would trust the libraries and the `/etc` that a job has chosen.
+        if self.root.image.is_some() || !self.root.covers.is_empty() {
             rustix::thread::set_no_new_privs(true)?;
         }
         user.map_or(Ok(()), |(it, groups)| it.assume(groups))
@@ -122,16 +140,19 @@ impl Entrance {
         };
         let mut added = added.into_iter().map(resolved).collect::<io::Result<BTreeMap<_, _>>>()?;
         self.add_home(base, &mut added)?;
+        let covers = self.covers(base, &mut added)?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
         mount("remuda", &self.site, "tmpfs", flags, c"mode=755")?;
         // The site lies in a folder that is bound into it.
         mount_change(&self.site, MountPropagationFlags::UNBINDABLE)?;
         self.mirror(base, Path::new(""), &added)?;
-        for (path, content) in &added {
+        for (path, content) in added.iter().chain(&covers) {
             let to = self.site.join(path);
             fs::create_dir_all(to.parent().unwrap_or(&to))?;
             match content {
                 Content::Bound(from) => bind(from, &to)?,
+                Content::Link(target) => symlink(target, to)?,
+                Content::Nothing => {}
                 Content::Written { text, mode } => {
                     File::options()
                         .write(true)
@@ -144,6 +165,36 @@ impl Entrance {
         }
         mount_change(&self.site, MountPropagationFlags::PRIVATE)?;
         Ok(mount_remount(&self.site, flags | MountFlags::BIND | MountFlags::RDONLY, "")?)
+    }
+
+    /// Returns what is laid over all else, and keeps a place for each cover that finds no folder.
+    fn covers(
+        &self,
+        base: &Path,
+        added: &mut BTreeMap<PathBuf, Content>,
+    ) -> io::Result<BTreeMap<PathBuf, Content>> {
+        let mut covers = BTreeMap::new();
+        for (wanted, covering) in &self.root.covers {
+            let (above, name) =
+                wanted.parent().zip(wanted.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+            let folder = resolve(base, above).ok_or(io::ErrorKind::InvalidInput)?;
+            let path = folder.join(name);
+            let (content, fits) = match covering {
+                Covering::Link(target) => (Content::Link(target.0.clone()), false),
+                Covering::Folder(from) => {
+                    let has_folder =
+                        base.join(&path).symlink_metadata().is_ok_and(|it| it.is_dir());
+                    (Content::Bound(from.0.clone()), has_folder)
+                }
+            };
+            if !fits && OPEN_TO_ALL.iter().any(|it| above == Path::new(it)) {
+                covers.entry(folder).or_insert_with(|| Content::Bound(self.temporary.clone()));
+            } else if !fits {
+                added.insert(path.clone(), Content::Nothing);
+            }
+            covers.insert(path, content);
+        }
+        Ok(covers)
     }
 
     fn add_home(&self, image: &Path, added: &mut BTreeMap<PathBuf, Content>) -> io::Result<()> {
@@ -201,7 +252,11 @@ impl Entrance {
         folder: &Path,
         added: &BTreeMap<PathBuf, Content>,
     ) -> io::Result<()> {
-        for entry in fs::read_dir(base.join(folder))? {
+        let entries = match fs::read_dir(base.join(folder)) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
+            entries => entries?,
+        };
+        for entry in entries {
             let entry = entry?;
             let path = folder.join(entry.file_name());
             let kind = entry.file_type()?;

@@ -84,6 +84,7 @@ pub fn helper_main() -> ExitCode {
         substitutions: None,
         terminated_orphans: HashSet::new(),
         entered: None,
+        has_software: false,
     };
     let ended = helper.run();
     if let Some(child) = helper.child.take() {
@@ -252,6 +253,8 @@ struct Helper {
     terminated_orphans: HashSet<Pid>,
     /// The result of entering another root.
     entered: Option<io::Result<()>>,
+    /// True if that root has an image or a conda environment.
+    has_software: bool,
 }
 
 impl Helper {
@@ -283,7 +286,11 @@ impl Helper {
                         let stdin = has_stdin.then(next).transpose()?.map(File::from);
                         self.spawn(id, command, entrance.as_ref(), stdin.as_ref(), report_start)?;
                     }
-                    Request::Enter(entrance) => self.entered = Some(entrance.enter()),
+                    Request::Enter(entrance) => {
+                        self.has_software =
+                            entrance.root.image.is_some() || entrance.root.conda.is_some();
+                        self.entered = Some(entrance.enter());
+                    }
                     Request::Terminate { id } => {
                         // The group of a leader that has exited lives on in its substitutions.
                         let exited = self.lingering.as_ref().map(|(child, _)| child);
@@ -471,7 +478,7 @@ impl Helper {
                 let blame = blame(&error);
                 let mut reason = error.to_string();
                 if error.kind() == io::ErrorKind::NotFound {
-                    reason += if self.entered.is_some() {
+                    reason += if self.has_software {
                         ": the image or environment"
                     } else {
                         ": this worker"
@@ -491,16 +498,17 @@ impl Helper {
         }
     }
 
-    /// Looks the program up, if the helper has another root than the worker.
+    /// Looks the program up, if the worker has left that to the helper.
     fn find_in_root(&self, command: &mut Command) -> Result<(), (Blame, String)> {
-        let Some(entered) = &self.entered else { return Ok(()) };
-        if let Err(error) = entered {
+        if let Some(Err(error)) = &self.entered {
             let needs =
                 "it must be root with CAP_SYS_ADMIN, or its machine must allow user namespaces";
-            return Err((
-                Blame::Worker,
-                format!("this worker cannot enter images ({error}): {needs}"),
-            ));
+            let text = if self.has_software {
+                format!("this worker cannot enter images ({error}): {needs}")
+            } else {
+                format!("this worker cannot give the task its paths: {error}")
+            };
+            return Err((Blame::Worker, text));
         }
         let path = command
             .environment
@@ -509,6 +517,11 @@ impl Helper {
             .map(|it| OsStr::from_bytes(&it.1));
         let Some(found) = look_up(&command.program, path) else {
             let name = OsStr::from_bytes(&command.program);
+            if !self.has_software {
+                let text =
+                    format!("there is no program {name:?} in your PATH, or in that of this worker");
+                return Err((Blame::Worker, text));
+            }
             return Err((
                 Blame::Task,
                 format!(

@@ -7,12 +7,14 @@ use node::logic::numbering::Numbering;
 use proto::description::{Array, Lines, Runtime};
 use proto::ids::{FileId, TaskIndex};
 use proto::limits::BLOCK_BYTES;
-use proto::mirror::PARTIAL_FOLDERS_COLUMN;
 use proto::time::Duration;
 
 use crate::blocking::Job;
 use crate::error::{Error, Result};
 use crate::view::text::short_line;
+
+/// A column that `remuda run` of format 5 has added for its workers.
+const PARTIAL_FOLDERS_COLUMN: &str = "partial_folders";
 
 /// The most characters of a line or row that a view shows.
 const SHOWN: usize = 1_000;
@@ -83,7 +85,7 @@ impl Job {
             origins: Numbering::or_same(job.retry.map(|it| it.tasks)),
             lines: lines.map(files),
             used: options.columns.clone().unwrap_or_default(),
-            hidden: options.mirrored.as_ref().map(|_| PARTIAL_FOLDERS_COLUMN),
+            hidden: options.sent_folder.as_ref().map(|_| PARTIAL_FOLDERS_COLUMN),
             header: options
                 .columns
                 .map(|_| client.labels(self.id))

@@ -13,6 +13,7 @@ pub(crate) mod lock_watch;
 pub(crate) mod members;
 pub(crate) mod open_queries;
 pub(crate) mod probes;
+pub(crate) mod relay;
 pub(crate) mod reply_target;
 pub(crate) mod room_claims;
 pub(crate) mod segment_copies;

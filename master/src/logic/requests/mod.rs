@@ -13,6 +13,7 @@ mod member_requests;
 pub mod queries;
 pub mod query_context;
 mod questions;
+mod relay_requests;
 mod replies;
 mod ring_requests;
 mod roster_upkeep;

@@ -19,6 +19,7 @@ use proto::messages::node::{
 use proto::messages::part::ReuseSubmit;
 use proto::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts};
 use proto::messages::recovery::{BackupQuery, MemberQuery, MemberRemove};
+use proto::messages::relay::{RelayAnswer, RelayAsk, RelayPoll};
 use proto::messages::secret::{SecretList, SecretQuery, SecretSet};
 use proto::messages::session::{Done, ErrorReply};
 use proto::messages::sweep::{RoomClaim, SweepMark, UploadHold};
@@ -103,8 +104,18 @@ impl Master {
             KeeperQuery::TYPE => self.on_keeper_query(sender, record, effects)?,
             SweepMark::TYPE => self.on_live_set(sender, record, effects)?,
             // Only the leader's memory holds these.
-            kind @ (RoomClaim::TYPE | UploadHold::TYPE | WorkerStopped::TYPE) if !self.leads() => {
+            kind @ (RoomClaim::TYPE
+            | UploadHold::TYPE
+            | WorkerStopped::TYPE
+            | RelayAsk::TYPE
+            | RelayPoll::TYPE
+            | RelayAnswer::TYPE)
+                if !self.leads() =>
+            {
                 self.refuse_follower(sender.peer, record.request_id(), kind, effects);
+            }
+            RelayAsk::TYPE | RelayPoll::TYPE | RelayAnswer::TYPE => {
+                self.on_relay_request(sender, record, effects)?;
             }
             RoomClaim::TYPE => self.on_room_claim(sender, record, effects)?,
             UploadHold::TYPE => self.on_upload_hold(sender, record, effects)?,

@@ -11,14 +11,7 @@ fn template(typed: &[&str], has_groups: bool) -> Result<Template, Failure> {
     let offer = &Offer { width: 1, ..Offer::default() };
     Template::parse(
         &typed,
-        &Surroundings {
-            is_quoted: false,
-            offer,
-            has_groups,
-            needs_shell: false,
-            changes_folder: false,
-            uses_argument_as_text: false,
-        },
+        &Surroundings { is_quoted: false, offer, has_groups, needs_shell: false },
     )
 }
 
@@ -195,14 +188,7 @@ fn groups_of_several_values_are_filled_as_by_parallel() {
         ..Item::default()
     };
     let offer = &Offer { width: 6, ..Offer::default() };
-    let around = Surroundings {
-        is_quoted: false,
-        offer,
-        has_groups: true,
-        needs_shell: false,
-        changes_folder: false,
-        uses_argument_as_text: false,
-    };
+    let around = Surroundings { is_quoted: false, offer, has_groups: true, needs_shell: false };
     let cases: [(&[&str], &str); 4] = [
         (&["echo", "x{}y"], "echo xay x1y xby x2y"),
         (&["echo x{}y"], "echo xay x1y xby x2y"),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use proto::ids::JobId;
 
-use super::{Key, is_alive, kind, records};
+use super::{Key, Mark, is_alive, kind, records};
 use crate::resume::held::{Copies, HeldStreams};
 
 /// What earlier runs have left.
@@ -26,6 +26,8 @@ pub(crate) struct History {
     pub(crate) job_order: Vec<JobId>,
     /// The jobs of the runs that still go on.
     pub(super) jobs_of_living: Vec<JobId>,
+    /// The tasks whose changes have come home; false if those may not have reached the disk.
+    pub(crate) marks: HashMap<Mark, bool>,
     /// The slots of the run that began this work.
     pub(crate) slot_count: Option<usize>,
     /// The last task that had each number, if tasks use theirs.
@@ -133,6 +135,7 @@ impl History {
                     self.held.get_mut(&key).and_then(|all| all.pop_if(is_in_cluster));
                 }
                 kind::NUMBERED => _ = self.slot_count.get_or_insert(number as usize),
+                kind::WRITTEN => _ = self.marks.insert(Mark(number), is_trusted),
                 kind::ALONG => along.push(key),
                 kind::COPIED if is_trusted => {
                     let other_keys = std::mem::take(&mut along);

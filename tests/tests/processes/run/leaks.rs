@@ -14,26 +14,6 @@ fn prints(script: &str, wanted: &str) {
 }
 
 #[test]
-fn a_word_of_a_command_sends_no_hidden_file() {
-    prints(
-        r#"mkdir site; echo MARKtop >.env; echo MARKsite >site/.env; echo MARKitem >.item; echo .env >site/a
-        run grep -lF .env {} ::: site/a; run 'echo site/.env .e* >/dev/null; ls {}' ::: site; stored
-        run 'cat .env {}' ::: site/a >&2 || echo $?
-        run cat ::: .item; run --include .env 'cat .env; : {}' ::: 1"#,
-        "site/a\na\n\n1\nMARKitem\nMARKtop\n",
-    );
-}
-
-#[test]
-fn a_private_key_stays_here_wherever_a_text_has_it() {
-    prints(
-        r#"{ echo 'key: |'; key yaml | sed 's/^/  /'; } >values.yaml; { seq 100000; key late; } >chain.pem
-        echo MARKplain >a; run 'ls; : {}' ::: 1; stored"#,
-        "a\nMARKplain\n",
-    );
-}
-
-#[test]
 fn a_working_folder_leaves_out_keys_and_its_hidden_entries_unless_they_are_included() {
     prints(
         r#"mkdir -p .config in/.ssh; echo MARKenv >.env; echo MARKa >.config/a; echo MARKb >.config/b

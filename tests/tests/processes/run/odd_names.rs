@@ -54,5 +54,5 @@ fn a_run_on_two_workers_that_do_not_see_the_folder_equals_a_loop() {
     for (name, inputs) in [("worker-2", "auto"), ("worker-3", "materialise")] {
         lab.serve(name, &format!(r#"REMUDA_WORKER_INPUTS={inputs} unshare --mount sh -ec 'mount -t tmpfs none project; exec "$@"' sh"#));
     }
-    compare(&lab.site.home, "--cluster default");
+    compare(&lab.site.home, "--cluster default --copy");
 }

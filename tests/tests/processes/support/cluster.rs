@@ -216,6 +216,8 @@ impl Cluster {
             .env("XDG_CONFIG_HOME", self.home.path().join("config"))
             .env("XDG_CACHE_HOME", self.home.path().join("cache"))
             .env("REMUDA_SEARCH_ROOT", self.home.path())
+            // The folder lies in this repository, which is no test's project.
+            .env("GIT_CEILING_DIRECTORIES", self.home.path().parent().expect("a folder"))
             .env("_REMUDA_USER_RECORDS", self.home.path().join("userdb"))
             .env_remove("REMUDA_CLUSTER")
             .env_remove("COLUMNS")

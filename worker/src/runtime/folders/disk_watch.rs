@@ -81,7 +81,6 @@ impl DiskWatch {
 
 /// Leaves out the streams, whose write errors the worker sees itself.
 fn usage_of(folder: &TaskFolder) -> Usage {
-    // A walk that does not come through this listing would count as the task's own; see `listing_watch.rs`.
     let entries = fs::read_dir(folder.path()).into_iter().flatten().flatten();
     let written = entries.filter(|entry| [SCRATCH, WORK].iter().any(|it| entry.file_name() == *it));
     let written = Vec::from_iter(written.map(|entry| entry.path()));

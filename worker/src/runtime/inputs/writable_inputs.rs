@@ -76,17 +76,6 @@ impl WritableInputs {
         }
         Ok(WritableInputs { overlay, upper })
     }
-
-    /// Like [`WritableInputs::at`], but returns `None` in place of making a copy.
-    pub(crate) fn layer(
-        at: &Path,
-        inputs: &Path,
-        folder: &TaskFolder,
-    ) -> io::Result<Option<WritableInputs>> {
-        let upper = make_upper(folder)?;
-        Ok(mount(inputs, &upper, at, folder)?
-            .map(|overlay| WritableInputs { overlay: Some(overlay), upper }))
-    }
 }
 
 fn make_upper(folder: &TaskFolder) -> io::Result<PathBuf> {

@@ -1,6 +1,10 @@
-//! Gives a task of `remuda run` a mirror of the user's folder, and watches what it does there.
+//! Gives a task of `remuda run` a mirror of its caller's files, and tells what it has changed.
+//!
+//! `views` keeps the mounts and copies between tasks. `mirror` lends one to a task, and `layout` says at which paths
+//! the task sees it. A worker without FUSE has a `copy`, in which `comparison` finds the changes.
 
-pub(crate) mod listing_watch;
-pub(crate) mod lookup_watch;
+mod comparison;
+mod copy;
+mod layout;
 pub(crate) mod mirror;
-pub(crate) mod mirror_copy;
+pub(crate) mod views;

@@ -134,7 +134,7 @@ pub(crate) fn gather(
     }
 }
 
-/// The files of a run's failed tasks never come home, and those of a flow's step include its report.
+/// The files of a run's stopped tasks never come home, and those of a flow's step include its report.
 fn has_files(folder: &TaskFolder, sources: &Sources, cancel: &Cancel) -> bool {
     sources.mirror.is_none()
         && sources.step.is_none()

@@ -20,7 +20,6 @@ use node::keys::holds_keys_with;
 use proto::description::PATH_BYTES;
 use proto::flow::{self, TimesByPath};
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
-use proto::mirror::MirrorReport;
 use proto::tree::ModificationTime;
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
 use template::pattern::Pattern;
@@ -33,7 +32,6 @@ use crate::runtime::folders::folder::{OUTPUTS, TaskFolder};
 use crate::runtime::inputs::shown_inputs::ShownInputs;
 use crate::runtime::mirrors::mirror::Mirror;
 use crate::runtime::steps::step::StepTask;
-use crate::spawn::TaskUser;
 
 /// The maximum number of outputs of one task. It equals the limit for an input, because outputs may
 /// become inputs.
@@ -67,7 +65,7 @@ pub(crate) struct Sources {
     /// True if even few and small outputs are stored as a tree.
     pub(crate) is_tree: bool,
     pub(crate) private: Private,
-    /// The folder in which every change is an output.
+    /// The caller's files, if every change to them is an output.
     pub(crate) mirror: Option<Mirror>,
     pub(crate) leftovers: Option<Leftovers>,
     pub(crate) step: Option<StepTask>,
@@ -136,8 +134,6 @@ pub(crate) struct Listing<'a> {
     pub(crate) stamps: BTreeMap<Vec<u8>, Stamp>,
     takes_stamps: bool,
     leaves_out_old: bool,
-    /// Set while the changes of a mirror are listed. Its links stay links, because they go back among their targets.
-    report: Option<MirrorReport>,
     patterns: Vec<(Pattern, bool)>,
     own: Vec<(PathBuf, bool)>,
     is_in_scratch: bool,
@@ -147,7 +143,6 @@ pub(crate) struct Listing<'a> {
     /// For the task of a flow, the times of its files.
     times: TimesByPath,
     followed_folders: usize,
-    user: Option<TaskUser>,
     cancel: &'a Cancel,
 }
 
@@ -184,8 +179,6 @@ impl<'a> Listing<'a> {
             stamps: BTreeMap::new(),
             takes_stamps: false,
             leaves_out_old: false,
-            report: None,
-            user: folder.user(),
             patterns: sources.patterns.iter().map(|text| (Pattern::new(text), false)).collect(),
             own: own.chain(sources.inputs.iter().map(|path| (path.clone(), true))).collect(),
             is_in_scratch: sources.start.is_none(),
@@ -287,6 +280,19 @@ impl<'a> Listing<'a> {
     pub(crate) fn lose(&mut self, note: String) {
         self.has_loss = true;
         self.notes.push(note);
+    }
+
+    /// Returns true if an output can have this name, and otherwise records its loss.
+    fn admits(&mut self, name: &[u8]) -> bool {
+        let fits =
+            name.len() <= PATH_BYTES && name.split(|byte| *byte == b'/').count() < TREE_DEPTH;
+        if !fits {
+            let name = shown(name);
+            self.lose(format!(
+                "the path of the output {name:.200} is too long or too deep: put it into an archive"
+            ));
+        }
+        fits
     }
 
     fn add_all(&mut self, root: &Path, path: &[u8], kept_above: Option<usize>) -> io::Result<()> {
@@ -401,15 +407,8 @@ impl<'a> Listing<'a> {
         open: &mut Vec<Visit>,
     ) -> io::Result<()> {
         let found = statat(above, OsStr::from_bytes(part), AtFlags::SYMLINK_NOFOLLOW)?;
-        self.add_to_report(&visit.name, &found);
         let kind = match FileType::from_raw_mode(found.st_mode) {
-            _ if visit.name.len() > PATH_BYTES
-                || visit.name.split(|byte| *byte == b'/').count() >= TREE_DEPTH =>
-            {
-                let name = shown(&visit.name);
-                self.lose(format!("the path of the output {name:.200} is too long or too deep: put it into an archive"));
-                return Ok(());
-            }
+            _ if !self.admits(&visit.name) => return Ok(()),
             FileType::Directory => {
                 open.push(visit);
                 return Ok(());
@@ -422,9 +421,7 @@ impl<'a> Listing<'a> {
             FileType::Symlink => {
                 let target = readlinkat(above, OsStr::from_bytes(part), Vec::new())?.into_bytes();
                 if target.len() > LINK_TARGET_BYTES
-                    || (self.report.is_none()
-                        && !self.is_internal_link(&visit, &target)
-                        && self.follow(&visit, open)?)
+                    || (!self.is_internal_link(&visit, &target) && self.follow(&visit, open)?)
                 {
                     return Ok(());
                 }

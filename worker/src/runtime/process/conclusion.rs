@@ -39,6 +39,7 @@ pub(crate) fn conclude(
                 "this worker does not see the folder of --in-place, and leaves the job to others");
             End::NoFolder
         }
+        RunError::CallerAway => End::NoFolder,
         RunError::Unfit(reason) => {
             context.note_unfit(job, &reason);
             notes.push(reason);

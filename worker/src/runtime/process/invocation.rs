@@ -27,6 +27,7 @@ use crate::runtime::cancel::Cancel;
 use crate::runtime::context::RuntimeContext;
 use crate::runtime::error::RunError;
 use crate::runtime::folders::folder::TaskFolder;
+use crate::runtime::mirrors::mirror::Mirror;
 use crate::runtime::task::Task;
 use crate::spawn::processes::{OUTPUTS_VARIABLE, PID_FILE};
 use crate::spawn::programs::look_up;
@@ -69,6 +70,7 @@ pub(crate) struct Invocation<'a> {
     pub(crate) mount: &'a Path,
     pub(crate) context: &'a RuntimeContext,
     pub(crate) software: Option<&'a Software>,
+    pub(crate) mirror: Option<&'a Mirror>,
     /// False if the process that starts the program looks for it in the PATH.
     pub(crate) looks_up: bool,
 }
@@ -81,6 +83,7 @@ impl Invocation<'_> {
             unreachable!("the description selects the runtime");
         };
         let mut environment = shared_environment(self.folder, self.context, self.software);
+        self.mirror.inspect(|mirror| mirror.set_variables(&mut environment, self.folder));
         environment.extend(self.variables());
         keep_one_variable(&mut environment, self.task.devices);
         if let Some(step) = self.view.and_then(|view| view.step.as_ref())
@@ -150,7 +153,6 @@ impl Invocation<'_> {
         let bytes = self.task.spec.options.byte_variables.iter();
         let jobs =
             jobs.chain(bytes.map(|(name, value)| (name.into(), OsString::from_vec(value.clone()))));
-        let jobs = jobs.map(|(name, value)| self.in_mirror(name, value));
         let cpu_milli = self.task.spec.description.cpu_milli;
         let threads = (![DEFAULT_CPU_MILLI, ALL_CPUS].contains(&cpu_milli))
             .then(|| cpu_milli.div_ceil(1_000));
@@ -202,16 +204,6 @@ impl Invocation<'_> {
         };
         let slot = (SLOT_VARIABLE.into(), (self.task.slot + 1).to_string().into());
         offsets.split(' ').filter_map(number).chain([slot]).collect()
-    }
-
-    /// Moves the `PWD` of the user's shell into the task's mirror, if it has one. That path may have links.
-    fn in_mirror(&self, name: OsString, value: OsString) -> (OsString, OsString) {
-        match Path::new(&value).strip_prefix("/") {
-            Ok(from_root) if name == "PWD" && self.task.spec.options.mirrored.is_some() => {
-                (name, self.folder.work().join(from_root).into())
-            }
-            _ => (name, value),
-        }
     }
 }
 
@@ -285,13 +277,7 @@ pub(crate) fn shared_environment(
         *path = std::env::join_paths(folders).unwrap_or_else(|_| path.clone());
     });
     if folder.user().is_some() {
-        // The worker's home belongs to another user.
-        let own =
-            context.account.iter().find(|(name, _)| context.is_system_user && *name == "HOME");
-        variables.insert(
-            "HOME",
-            own.map_or_else(|| folder.scratch().into(), |(_, value)| value.clone()),
-        );
+        variables.insert("HOME", context.home().unwrap_or_else(|| folder.scratch()).into());
     }
     let places = [
         ("TMPDIR", folder.short_temporary().into()),

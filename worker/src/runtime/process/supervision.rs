@@ -19,7 +19,6 @@ use crate::runtime::context::RuntimeContext;
 use crate::runtime::error::RunError;
 use crate::runtime::folders::disk_watch::DiskWatch;
 use crate::runtime::folders::folder::TaskFolder;
-use crate::runtime::mirrors::lookup_watch::LookupWatch;
 use crate::runtime::task::Task;
 use crate::spawn::{Answer, Blame, Running};
 
@@ -95,7 +94,6 @@ pub(crate) struct Supervision<'a> {
     /// True if the disk has no room for more standard output.
     has_outgrown_disk: bool,
     disk: DiskWatch,
-    lookups: Option<&'a LookupWatch>,
     /// True if a failed read keeps the attempt from counting, however it ends.
     is_doomed: bool,
 }
@@ -108,7 +106,6 @@ impl<'a> Supervision<'a> {
         cancel: &'a Cancel,
         running: Running,
         cgroup: Option<&'a Cgroup>,
-        lookups: Option<&'a LookupWatch>,
     ) -> Supervision<'a> {
         let now = context.clock.now();
         Supervision {
@@ -124,7 +121,6 @@ impl<'a> Supervision<'a> {
             hit_process_limit: false,
             has_outgrown_disk: false,
             disk: DiskWatch::default(),
-            lookups,
             is_doomed: false,
         }
     }
@@ -328,7 +324,6 @@ impl<'a> Supervision<'a> {
         self.measure(Some(self.running.helper_pid()));
         self.has_outgrown_disk |= disk_space::is_outgrown_by(&folder.stdout());
         self.disk.look(folder);
-        self.lookups.inspect(|lookups| lookups.attend(now));
         if self.running.resume_helper() {
             Ok(())
         } else {

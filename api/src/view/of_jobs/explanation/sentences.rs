@@ -63,7 +63,9 @@ impl Sentences<'_> {
                 "no worker has {} left, which a task asks for",
                 span(Duration::from_secs(number))
             ),
-            Reason::NoFolder => format!("no worker sees the folder of --in-place ({number} tried)"),
+            Reason::NoFolder => format!(
+                "no worker sees the folder of --in-place, or the job's `remuda run` is away ({number} tried)"
+            ),
             Reason::Avoided => detailed(&format!("{subject} gets none of its tasks")),
             Reason::Running => detailed(&self.running(it)),
             Reason::Storage => detailed(&format!("outputs wait on {subject} for storage")),

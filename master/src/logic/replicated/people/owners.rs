@@ -194,8 +194,11 @@ impl Cluster {
     pub(crate) fn access_entries(&self, query: &AccessQuery, log_time_us: u64) -> Vec<Vec<u8>> {
         let only = PublicKey(query.public_key);
         let keys = &self.access.keys;
-        let asked =
-            if only == PublicKey::default() { keys.range::<_, PublicKey>(..) } else { keys.range(only..=only) };
+        let asked = if only == PublicKey::default() {
+            keys.range::<_, PublicKey>(..)
+        } else {
+            keys.range(only..=only)
+        };
         asked.map(|(key, it)| self.access_entry(*key, it, log_time_us)).collect()
     }
 

@@ -1,0 +1,535 @@
+//! Applies the report of a task to this machine's files: all of it, or nothing.
+//!
+//! The report comes from another machine, so each path is checked against the boundary at the moment of its change.
+
+use std::collections::{BTreeSet, HashMap};
+use std::fs::{self, DirBuilder, File, Metadata, Permissions};
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown, symlink};
+use std::path::{Path, PathBuf};
+
+use client::{Client, ClientError};
+use node::files::set_time;
+use parking_lot::RwLock;
+use proto::ids::JobId;
+use proto::mirror::{
+    Attributes, Body, Creation, Kind, Original, Placement, Report, is_hidden, output_name,
+};
+use proto::segment::Output;
+use proto::status::OutputKind;
+use rustix::fs::{Access, access};
+
+use super::boundary::Reach;
+use super::covers::cover_of;
+use super::entries::attributes_of;
+use super::grants::Grants;
+use super::paths::{is_direct, without_dots};
+use super::replacing::{Writers, copy_attributes, is_own_stream};
+use super::transaction::Transactions;
+
+const CHANGED: &str = "it was changed meanwhile, here or by another task";
+const TAKEN: &str = "something else has that name by now";
+
+/// The longest line that is taken for a header.
+const HEADER_BYTES: u64 = 64 << 10;
+
+/// The task whose changes come home.
+#[derive(Clone, Copy)]
+pub(crate) struct Origin {
+    pub(crate) job: JobId,
+    pub(crate) task: u64,
+    /// True if an earlier run has submitted it. The user may have moved their version away since.
+    pub(crate) is_adopted: bool,
+    /// True if it has seen the changes of all earlier tasks.
+    pub(crate) is_in_turn: bool,
+}
+
+/// The reason why a task's changes stay in the cluster.
+pub(crate) enum Obstacle {
+    /// Another attempt after the other tasks could succeed.
+    Conflict(PathBuf, String),
+    Outside(PathBuf),
+    Refused(PathBuf, String),
+    Cluster(ClientError),
+}
+
+pub(super) struct Homecoming<'a> {
+    pub(super) client: &'a Client,
+    pub(super) steps: &'a mut Transactions,
+    pub(super) writers: &'a mut Writers,
+    pub(super) umask: u16,
+    pub(super) origin: Origin,
+    /// The folders that it has made beside items.
+    pub(super) new_trees: Vec<PathBuf>,
+}
+
+/// The places in holding folders that a placement needs.
+struct Staged {
+    /// Its new entry.
+    new: PathBuf,
+    /// For the file that this replaces.
+    old: PathBuf,
+}
+
+/// Names the path of an error.
+trait At<T> {
+    fn at(self, path: &Path) -> Result<T, Obstacle>;
+}
+
+impl<T> At<T> for io::Result<T> {
+    fn at(self, path: &Path) -> Result<T, Obstacle> {
+        self.map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => conflict(path, TAKEN),
+            _ => Obstacle::Refused(path.to_owned(), error.to_string()),
+        })
+    }
+}
+
+/// Takes out what each task would write differently, and no user needs.
+pub(super) fn drop_caches(report: &mut Report) {
+    let paths = BTreeSet::from_iter(report.placements.iter().map(|it| it.path.to_path_buf()));
+    let has = |folder: &Path, name: &str| {
+        paths.contains(&folder.join(name)) || folder.join(name).exists()
+    };
+    // The tag is also in uv's venvs, and in the visible `target` of cargo.
+    let is_cache = |folder: &Path| {
+        folder.file_name().is_some_and(is_hidden)
+            && has(folder, "CACHEDIR.TAG")
+            && !has(folder, "pyvenv.cfg")
+    };
+    // SQLite builds this index of a log again, and a mere reader leaves it and an empty log.
+    let consulted = report.placements.iter().filter(|it| it.original.is_some());
+    let indexes = BTreeSet::from_iter(consulted.map(|it| with_ending(&it.path, "-shm")));
+    let stays = |path: &Path| !path.ancestors().any(is_cache) && !indexes.contains(path);
+    report.placements.retain(|placement| stays(&placement.path));
+    // A file that was only consulted matters to those that are named after it.
+    let is_consulted = |it: &Placement| {
+        it.body == Body::Consulted && !it.is_moved && it.mode.is_none() && it.modified.is_none()
+    };
+    let has_relatives = |path: &Path| {
+        let start = path.as_os_str().as_bytes();
+        let after = paths.range(with_ending(path, "-")..).next();
+        after.is_some_and(|other| other.as_os_str().as_bytes().starts_with(start))
+    };
+    let linked = BTreeSet::from_iter(report.placements.iter().filter_map(|it| {
+        if let Body::HardLink(target) = &it.body { Some(target.clone()) } else { None }
+    }));
+    report
+        .placements
+        .retain(|it| !is_consulted(it) || has_relatives(&it.path) || linked.contains(&it.path));
+}
+
+impl Homecoming<'_> {
+    /// Takes the steps. The caller must end the transaction before it drops the `lock`, which this takes.
+    pub(super) fn apply<'g>(
+        &mut self,
+        grants: &'g RwLock<Grants>,
+        report: &Report,
+        outputs: &[Output],
+        lock: &mut Option<parking_lot::RwLockWriteGuard<'g, Grants>>,
+    ) -> Result<(), Obstacle> {
+        let moved = report.placements.iter().filter(|it| it.is_moved).flat_map(|it| &it.original);
+        let mut leaving = Vec::from_iter(report.removals.iter().map(|it| (it, true)));
+        leaving.extend(moved.map(|original| (original, false)));
+        // What a folder holds leaves before it.
+        leaving.sort_by(|one, other| other.0.path.cmp(&one.0.path));
+        let gone = BTreeSet::from_iter(leaving.iter().map(|(original, _)| &*original.path));
+        let files = outputs.iter().filter(|output| output.kind == OutputKind::File);
+        let files = HashMap::from_iter(files.map(|output| (&output.name[..], output)));
+
+        // Downloads can take long, and other tasks need their answers meanwhile.
+        let reading = grants.read();
+        self.check_versions(&reading, report)?;
+        let mut staged = Vec::new();
+        for placement in &report.placements {
+            staged.push(self.stage(&reading, placement, &gone, &files)?);
+        }
+        let mut held = HashMap::new();
+        for (Original { path, .. }, _) in &leaving {
+            held.insert(path, self.place_near(&reading, path, &gone)?);
+        }
+        drop(reading);
+
+        let grants = lock.insert(grants.write());
+        self.check_versions(grants, report)?;
+        for (original, is_removed) in leaving {
+            self.take_away(grants, original, &held[&original.path], is_removed)?;
+        }
+        let is_link =
+            |(placement, _): &(&Placement, &Staged)| matches!(placement.body, Body::HardLink(_));
+        let (links, others): (Vec<_>, Vec<_>) =
+            report.placements.iter().zip(&staged).partition(is_link);
+        let mut modes = Vec::new();
+        for (placement, staged) in others.into_iter().chain(links) {
+            if placement.is_moved {
+                let from = placement.original.as_ref().and_then(|it| held.get(&it.path));
+                self.check_place(grants, &placement.path)?;
+                self.steps
+                    .rename(from.unwrap_or(&staged.old), &placement.path)
+                    .at(&placement.path)?;
+                self.new_trees
+                    .extend(placement.path.is_dir().then(|| placement.path.to_path_buf()));
+            }
+            modes.push((placement, self.place(grants, placement, staged)?));
+        }
+        let new_names = report.placements.iter().filter(|it| it.original.is_none() || it.is_moved);
+        for link in new_names.filter(|placement| placement.path.is_symlink()) {
+            check_target(grants, &link.path)?;
+        }
+        self.steps.close_folders().at(&grants.folder)?;
+        modes
+            .into_iter()
+            .rev()
+            .try_for_each(|(placement, mode)| self.set_attributes(placement, mode))
+    }
+
+    fn check_versions(&mut self, grants: &Grants, report: &Report) -> Result<(), Obstacle> {
+        for Original { path, attributes } in &report.removals {
+            if let Ok(found) = path.symlink_metadata() {
+                self.check_place(grants, path)?;
+                let is_changed = !found.is_dir() && !self.is_as_seen(&found, attributes, false);
+                if is_changed || !is_same_entry(&found, attributes) {
+                    return Err(conflict(path, CHANGED));
+                }
+                self.check_other_writer(grants, path)?;
+                self.check_unused(path, &found)?;
+            }
+        }
+        for placement in &report.placements {
+            if placement.body != Body::NewFolder
+                && placement.mode.is_some_and(|mode| mode & 0o6000 != 0)
+                && !placement.original.as_ref().is_some_and(|it| it.attributes.kind == Kind::Folder)
+            {
+                return Err(refused(
+                    &placement.path,
+                    "a task may not set a setuid or setgid bit here",
+                ));
+            }
+            let Some(Original { path, attributes }) = &placement.original else { continue };
+            self.check_place(grants, path)?;
+            let found = match path.symlink_metadata() {
+                Ok(found) => found,
+                Err(_)
+                    if self.origin.is_adopted
+                        && placement.body == Body::Written
+                        && !placement.is_moved =>
+                {
+                    continue;
+                }
+                Err(_) => return Err(conflict(path, "it was deleted or moved meanwhile")),
+            };
+            let needs_version = matches!(
+                placement.body,
+                Body::Written | Body::Consulted | Body::Appended { was_read: true }
+            );
+            let mode = (found.mode() & 0o7777) as u16;
+            if !is_same_entry(&found, attributes)
+                || needs_version
+                    && !self.is_as_seen(&found, attributes, placement.body == Body::Written)
+                || placement.mode.is_some_and(|wanted| mode != wanted && mode != attributes.mode)
+            {
+                return Err(conflict(path, CHANGED));
+            }
+            if placement.body == Body::Written {
+                self.check_other_writer(grants, path)?;
+                self.check_unused(path, &found)?;
+                // Otherwise the task has met the same protection, and has got past it.
+                if attributes.mode & 0o200 != 0 && access(&path.0, Access::WRITE_OK).is_err() {
+                    return Err(refused(path, "you may not write it here"));
+                } else if found.nlink() > 1 {
+                    return Err(refused(
+                        path,
+                        "the task has not seen the change in its other hard links",
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A rollback changes an entry's `ctime`, and so does each new hard link to it.
+    fn is_as_seen(&self, found: &Metadata, seen: &Attributes, is_strict: bool) -> bool {
+        let now = attributes_of(found, true);
+        (now.length, now.modified) == (seen.length, seen.modified)
+            && (now.changed == seen.changed || !is_strict || self.origin.is_adopted)
+    }
+
+    /// Fails if a task of this run has written a file. Which of the two is last would be a matter of chance.
+    fn check_other_writer(&self, grants: &Grants, path: &Path) -> Result<(), Obstacle> {
+        let has_content = || path.symlink_metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
+        match grants.placed.get(path) {
+            Some((job, task)) if !self.origin.is_in_turn && has_content() => {
+                Err(conflict(path, &format!("the task job:{job}/{task} has written it too")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if a program would go on writing into a file that has lost its name.
+    fn check_unused(&mut self, path: &Path, found: &Metadata) -> Result<(), Obstacle> {
+        if is_own_stream(found) {
+            Err(refused(path, "this run prints into it"))
+        } else if found.is_file() && self.writers.hold(path) {
+            Err(refused(path, "a program here has it open for writing"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Fails unless the entry at a path may change now.
+    fn check_place(&self, grants: &Grants, path: &Path) -> Result<(), Obstacle> {
+        if !grants.admits(path) {
+            return Err(conflict(path, "its folder is gone, or has become a link"));
+        }
+        let found = path.symlink_metadata().ok();
+        let is_in_new = self.new_trees.iter().any(|tree| path.starts_with(tree))
+            && !path.ancestors().any(node::private_keys::is_key_folder);
+        if is_in_new || grants.reach(path, found.as_ref()) == Reach::Changeable {
+            return Ok(());
+        }
+        Err(Obstacle::Outside(path.to_owned()))
+    }
+
+    /// Returns an unused place on the file system of a path, in a folder that stays where it is.
+    fn place_near(
+        &mut self,
+        grants: &Grants,
+        path: &Path,
+        gone: &BTreeSet<&Path>,
+    ) -> Result<PathBuf, Obstacle> {
+        let stays = |folder: &Path| {
+            folder.symlink_metadata().is_ok_and(|found| found.is_dir())
+                && folder.canonicalize().is_ok_and(|real| real == folder)
+                && !folder.ancestors().any(|above| gone.contains(above))
+        };
+        let top = path.ancestors().find(|entry| entry.parent().is_some_and(stays));
+        let top = top.ok_or_else(|| Obstacle::Outside(path.to_owned()))?;
+        self.check_place(grants, top)?;
+        self.steps.place_in(top.parent().unwrap_or(top)).at(path)
+    }
+
+    fn stage(
+        &mut self,
+        grants: &Grants,
+        placement: &Placement,
+        gone: &BTreeSet<&Path>,
+        files: &HashMap<&[u8], &Output>,
+    ) -> Result<Staged, Obstacle> {
+        let path = &*placement.path;
+        if matches!(placement.body, Body::Kept | Body::Consulted) {
+            return Ok(Staged { new: PathBuf::new(), old: PathBuf::new() });
+        }
+        let new = self.place_near(grants, path, gone)?;
+        match &placement.body {
+            Body::NewFolder => DirBuilder::new().mode(0o777).create(&new).at(path)?,
+            Body::NewLink(target) => symlink(target, &new).at(path)?,
+            _ if placement.has_output() => {
+                let output = files.get(&output_name(path, &grants.folder)[..]);
+                let output = output.ok_or_else(|| refused(path, "the task's outputs lack it"))?;
+                // The mode follows at the end.
+                let output = Output { mode: 0o600, ..(*output).clone() };
+                self.client.get_output(&output, &new, &mut |_| {}).map_err(
+                    |error| match error {
+                        ClientError::File { .. } => refused(path, &node::log::chain(&error)),
+                        error => Obstacle::Cluster(error),
+                    },
+                )?;
+            }
+            _ => {}
+        }
+        Ok(Staged { old: new.with_extension("old"), new })
+    }
+
+    fn take_away(
+        &mut self,
+        grants: &Grants,
+        original: &Original,
+        held: &Path,
+        is_removed: bool,
+    ) -> Result<(), Obstacle> {
+        let path = &*original.path;
+        // Another task may have deleted it too.
+        let Ok(found) = path.symlink_metadata() else { return Ok(()) };
+        self.check_place(grants, path)?;
+        if !grants.boundary.may_move(path) {
+            return Err(refused(path, "it holds your home folder, or the state of this run"));
+        } else if is_removed && found.is_dir() && fs::read_dir(path).at(path)?.next().is_some() {
+            return Err(conflict(
+                path,
+                "the task has deleted it, but it has further entries by now",
+            ));
+        }
+        self.steps.rename(path, held).at(path)?;
+        if is_removed && !found.is_dir() {
+            self.steps.trash(held, path).at(path)?;
+        }
+        Ok(())
+    }
+
+    /// Puts the content of a placement at its path. Returns the mode that it must get.
+    fn place(
+        &mut self,
+        grants: &Grants,
+        placement: &Placement,
+        staged: &Staged,
+    ) -> Result<Option<u16>, Obstacle> {
+        let path = &*placement.path;
+        self.check_place(grants, path)?;
+        let found = path.symlink_metadata().ok();
+        let seen = placement.original.as_ref().map(|original| &original.attributes);
+        if seen.zip(found.as_ref()).is_some_and(|(seen, found)| !is_same_entry(found, seen)) {
+            return Err(conflict(path, TAKEN));
+        }
+        let is_default = |mode: u16| mode & 0o777 == 0o777 & !self.umask;
+        match (&placement.body, found) {
+            (Body::Kept | Body::Consulted, Some(_)) if seen.is_some() => Ok(placement.mode),
+            (Body::Kept | Body::Consulted, _) => Err(conflict(path, TAKEN)),
+            (Body::HardLink(target), _) => {
+                self.check_place(grants, target)?;
+                fs::hard_link(target, &staged.new).at(path)?;
+                self.steps.rename(&staged.new, path).at(path).map(|()| None)
+            }
+            (body, None) => {
+                self.steps.rename(&staged.new, path).at(path)?;
+                if *body == Body::NewFolder
+                    && !self.new_trees.iter().any(|it| path.starts_with(it))
+                    && grants.reach(path, path.metadata().ok().as_ref()) != Reach::Changeable
+                {
+                    self.new_trees.push(path.to_owned());
+                }
+                let mode = placement.mode.or(seen.map(|seen| seen.mode));
+                Ok(mode.map(|mode| self.mode_here(mode, path)))
+            }
+            (Body::Written, Some(found)) if seen.is_some() && found.is_file() => {
+                copy_attributes(path, &staged.new);
+                // As far as this user may: anybody can keep a group of their own, and only root the owner.
+                _ = lchown(&staged.new, None, Some(found.gid()));
+                _ = lchown(&staged.new, Some(found.uid()), None);
+                self.steps.rename(path, &staged.old).at(path)?;
+                // Another run may write the same file at the same moment.
+                if !staged.old.symlink_metadata().is_ok_and(|old| {
+                    (old.ino(), old.mtime_nsec()) == (found.ino(), found.mtime_nsec())
+                }) {
+                    return Err(conflict(path, CHANGED));
+                }
+                self.steps.rename(&staged.new, path).at(path)?;
+                Ok(placement.mode.or(Some((found.mode() & 0o777) as u16)))
+            }
+            (Body::Appended { .. }, Some(found)) if found.is_file() => {
+                if is_own_stream(&found) {
+                    return Err(refused(path, "this run prints into it"));
+                } else if seen.is_none_or(|it| it.length == 0)
+                    && has_same_header(path, &staged.new).at(path)?
+                {
+                    return Err(conflict(
+                        path,
+                        "another task has begun it with the same line, which may be a header",
+                    ));
+                }
+                self.steps.append(&staged.new, path).at(path)?;
+                Ok(placement.mode.filter(|_| seen.is_some()))
+            }
+            (Body::Written, Some(found))
+                if found.is_file() && found.len() + staged.new.metadata().at(path)?.len() == 0 =>
+            {
+                Ok(None)
+            }
+            (Body::NewLink(target), Some(_)) if path.read_link().is_ok_and(|it| it == target.0) => {
+                Ok(None)
+            }
+            (Body::NewFolder, Some(found)) if found.is_dir() => {
+                let now = (found.mode() & 0o7777) as u16;
+                match placement.mode.filter(|mode| !is_default(*mode) && *mode != now) {
+                    Some(_) if !is_default(now) => {
+                        Err(conflict(path, "another task has given it another mode"))
+                    }
+                    chosen => Ok(chosen),
+                }
+            }
+            _ => self.check_other_writer(grants, path).and(Err(conflict(path, TAKEN))),
+        }
+    }
+
+    /// Returns the mode that a task's new entry would have got in a folder here, which may have a default
+    /// access list. A mode that the task has chosen stays.
+    fn mode_here(&self, mode: u16, path: &Path) -> u16 {
+        let requested = client::requested_mode(mode & 0o777, self.umask);
+        let is_chosen = mode & 0o777 != requested & !self.umask || requested & 0o666 != 0o666;
+        match path.parent().and_then(node::acl::default_bits) {
+            Some(allowed) if !is_chosen => requested & allowed | mode & !0o777,
+            _ => mode,
+        }
+    }
+
+    fn set_attributes(&mut self, placement: &Placement, mode: Option<u16>) -> Result<(), Obstacle> {
+        let path = &*placement.path;
+        // An append has the time of its arrival, so that a file never becomes older by one.
+        let is_added = matches!(placement.body, Body::Appended { .. });
+        let modified = placement.modified.filter(|_| !is_added);
+        if mode.is_none() && modified.is_none() {
+            return Ok(());
+        }
+        // A later step of the same report may have put a link there.
+        if !is_direct(path) {
+            return Err(Obstacle::Outside(path.to_owned()));
+        }
+        self.steps.remember(path).at(path)?;
+        if let Some(mode) = mode.filter(|_| !path.is_symlink()) {
+            let bits = if path.is_dir() { 0o3777 } else { 0o1777 };
+            fs::set_permissions(path, Permissions::from_mode(u32::from(mode) & bits)).at(path)?;
+        }
+        if modified.is_some() {
+            // Who may write a file but does not own it can give it only the present time.
+            set_time(path, modified).or_else(|_| set_time(path, None)).at(path)?;
+        }
+        Ok(())
+    }
+}
+
+/// Fails if a link leads to a file of the user that tasks may not read. As an item, it would open that.
+fn check_target(grants: &Grants, link: &Path) -> Result<(), Obstacle> {
+    let target = link.with_file_name(link.read_link().at(link)?);
+    let real = target.ancestors().find_map(|start| {
+        Some(without_dots(&start.canonicalize().ok()?.join(target.strip_prefix(start).ok()?)))
+    });
+    let real = real.unwrap_or(target);
+    let reach = grants.reach(&real, real.metadata().ok().as_ref());
+    let is_open =
+        matches!(reach, Reach::Changeable | Reach::Readable | Reach::OfWorker(Creation::OnWorker));
+    let is_of_system =
+        real.parent().is_some_and(|folder| cover_of(folder).is_none()) && cover_of(&real).is_none();
+    if is_open || is_of_system { Ok(()) } else { Err(Obstacle::Outside(real)) }
+}
+
+fn conflict(path: &Path, why: &str) -> Obstacle {
+    Obstacle::Conflict(path.to_owned(), why.to_owned())
+}
+
+fn refused(path: &Path, why: &str) -> Obstacle {
+    Obstacle::Refused(path.to_owned(), why.to_owned())
+}
+
+fn is_same_entry(found: &Metadata, seen: &Attributes) -> bool {
+    let kind = attributes_of(found, true).kind;
+    found.ino() == seen.inode && std::mem::discriminant(&kind) == std::mem::discriminant(&seen.kind)
+}
+
+fn with_ending(path: &Path, ending: &str) -> PathBuf {
+    let mut longer = path.to_owned();
+    longer.as_mut_os_string().push(ending);
+    longer
+}
+
+/// Returns true if two files begin with the same line, and the second has more. A program that writes a header only
+/// into an empty file has then done so twice.
+fn has_same_header(present: &Path, added: &Path) -> io::Result<bool> {
+    let start = |path: &Path| -> io::Result<(Vec<u8>, bool)> {
+        let mut file = BufReader::new(File::open(path)?.take(HEADER_BYTES));
+        let mut line = Vec::new();
+        file.read_until(b'\n', &mut line)?;
+        Ok((line, !file.fill_buf()?.is_empty()))
+    };
+    let (line, has_more) = start(added)?;
+    Ok(has_more && start(present)? == (line, true))
+}
