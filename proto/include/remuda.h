@@ -1937,6 +1937,7 @@ struct access_query {
     struct generic_message header;
     struct envelope envelope;
     uint64_t seen_index;
+    uint8_t public_key[32];
 };
 
 /* A key of the access list. */
@@ -1954,6 +1955,7 @@ struct access_entry {
     uint64_t use_count;
     uint64_t name_length;
     uint64_t inviter_length;
+    uint8_t is_private;
 };
 
 /* Requests the changes to the access list. Answered by `access_update` if there are any. */
@@ -2375,6 +2377,52 @@ struct demand_entry {
     uint64_t owner_length;
     uint64_t resources_length;
     uint64_t second_memory_bytes;
+};
+
+/* Asks the client that serves a job's files. The leader replies when it has the answer, or after
+ * two seconds without one. */
+struct relay_ask {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t question_length;
+};
+
+/* Answers `relay_ask`. */
+struct relay_reply {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t absent_us;
+    uint64_t index;
+    uint64_t answer_length;
+};
+
+/* Waits up to two seconds for questions about the sender's own jobs. It ends the sender's
+ * earlier poll. */
+struct relay_poll {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_count;
+};
+
+/* A question of a worker. Answers `relay_poll`. */
+struct relay_question {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t question_length;
+};
+
+/* Gives the answer to a `relay_question` to all workers that wait for it. */
+struct relay_answer {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t question_length;
+    uint64_t answer_length;
 };
 
 /* Sets or removes a secret of the sender. */
@@ -2850,6 +2898,11 @@ enum remuda_message_type {
     REMUDA_DEMAND_QUERY = 0xd8,
     REMUDA_DEMAND_LIST = 0xd9,
     REMUDA_DEMAND_ENTRY = 0xda,
+    REMUDA_RELAY_ASK = 0xdb,
+    REMUDA_RELAY_REPLY = 0xdc,
+    REMUDA_RELAY_POLL = 0xdd,
+    REMUDA_RELAY_QUESTION = 0xde,
+    REMUDA_RELAY_ANSWER = 0xdf,
     REMUDA_SECRET_SET = 0xe0,
     REMUDA_SECRET_LIST = 0xe1,
     REMUDA_SECRET_QUERY = 0xe2,
@@ -3503,8 +3556,8 @@ static_assert(sizeof(struct access_join) == 123, "packed");
 static_assert(sizeof(struct access_joined) == 74, "packed");
 static_assert(sizeof(struct access_invite) == 122, "packed");
 static_assert(sizeof(struct access_revoke) == 105, "packed");
-static_assert(sizeof(struct access_query) == 65, "packed");
-static_assert(sizeof(struct access_entry) == 148, "packed");
+static_assert(sizeof(struct access_query) == 97, "packed");
+static_assert(sizeof(struct access_entry) == 149, "packed");
 static_assert(sizeof(struct access_pull) == 97, "packed");
 static_assert(sizeof(struct access_update) == 81, "packed");
 static_assert(sizeof(struct key_request) == 65, "packed");
@@ -3547,6 +3600,11 @@ static_assert(sizeof(struct log_lines) == 65, "packed");
 static_assert(sizeof(struct demand_query) == 73, "packed");
 static_assert(sizeof(struct demand_list) == 81, "packed");
 static_assert(sizeof(struct demand_entry) == 125, "packed");
+static_assert(sizeof(struct relay_ask) == 81, "packed");
+static_assert(sizeof(struct relay_reply) == 81, "packed");
+static_assert(sizeof(struct relay_poll) == 65, "packed");
+static_assert(sizeof(struct relay_question) == 81, "packed");
+static_assert(sizeof(struct relay_answer) == 89, "packed");
 static_assert(sizeof(struct secret_set) == 113, "packed");
 static_assert(sizeof(struct secret_list) == 57, "packed");
 static_assert(sizeof(struct secret_query) == 73, "packed");

@@ -288,7 +288,9 @@ impl<'a> EventLoop<'a> {
     }
 
     fn submit(&mut self, mut tasks: Vec<Task>, is_last: bool) -> Result<(), Failure> {
-        if let Some(mirror) = self.site.mirror().filter(|_| !tasks.is_empty()) {
+        if !tasks.is_empty()
+            && let Some(mirror) = self.site.mirror()
+        {
             mirror.grant(&mut tasks, &self.journal)?;
         }
         for task in tasks.extract_if(.., |task| task.refusal.is_some()) {

@@ -143,11 +143,9 @@ pub(crate) fn variables_on_cluster(flags: &Run) -> Result<Vec<(String, OsString)
     if has_mirror(flags) {
         all = language::variables(flags.image.is_some());
         all.extend(FOR_GIT.map(|(name, value)| (name.to_owned(), value.into())));
-        let has_own_path = flags.image.is_some() || flags.conda.is_some();
-        for name in ["CONDA_PREFIX", "VIRTUAL_ENV"] {
-            all.extend(
-                std::env::var_os(name).filter(|_| !has_own_path).map(|it| (name.into(), it)),
-            );
+        if flags.image.is_none() && flags.conda.is_none() {
+            let set = |name: &str| Some((name.to_owned(), std::env::var_os(name)?));
+            all.extend(["CONDA_PREFIX", "VIRTUAL_ENV"].into_iter().filter_map(set));
         }
     } else if let Some(typed) = std::env::current_dir().ok().as_deref().and_then(typed_path_of) {
         all.push(("PWD".to_owned(), typed.into()));

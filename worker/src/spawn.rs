@@ -334,7 +334,7 @@ impl Spawner {
     #[cfg(test)]
     pub(crate) fn hang_up(&self) {
         for helper in self.shared.state.lock().helpers.values() {
-            helper.stream.shutdown(std::net::Shutdown::Both).unwrap();
+            rustix::net::shutdown(&helper.stream, rustix::net::Shutdown::Both).unwrap();
         }
     }
 

@@ -73,7 +73,7 @@ impl EventLoop<'_> {
                 }
             }
             if can_fetch && !tasks.is_empty() {
-                if let Some(mirror) = self.site.mirror().filter(|_| has_mirror) {
+                if has_mirror && let Some(mirror) = self.site.mirror() {
                     mirror.serve(job, Vec::new())?;
                 }
                 self.follow(

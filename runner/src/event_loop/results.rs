@@ -142,7 +142,9 @@ impl EventLoop<'_> {
                     };
                     reasons.push(how + &last_error(client, outputs)?);
                 }
-                if let Some(mirror) = self.site.mirror().filter(|_| !report.refused.is_empty()) {
+                if !report.refused.is_empty()
+                    && let Some(mirror) = self.site.mirror()
+                {
                     reasons.push(mirror.explain(&report.refused));
                 // After these, the files are not what the task has made.
                 } else if !matches!(cause, Some(Cause::DiskFull | Cause::OutputFailed)) {

@@ -211,8 +211,12 @@ impl Grants {
         let start =
             PathBuf::from_iter(typed.iter().take_while(|part| is_plain || !is_pattern(part)));
         let refusal = |why: &str| Failure::usage(format!("--include {}: {why}", typed.display()));
-        let walk = self.walk(&self.folder.join(&start));
-        let walk = walk.ok_or_else(|| refusal("its folder does not exist"))?;
+        // Tasks may make it, with the folders above it.
+        let whole = self.folder.join(&start);
+        let walk = whole
+            .ancestors()
+            .find_map(|path| self.walk(path).filter(|walk| path == whole || !walk.real.exists()));
+        let walk = walk.ok_or_else(|| refusal("no folder leads there"))?;
         let folder =
             if walk.real.is_dir() { &walk.real } else { walk.real.parent().unwrap_or(&walk.real) };
         if cover_of(folder).is_none() {

@@ -87,7 +87,7 @@ impl<T> At<T> for io::Result<T> {
 }
 
 /// Takes out what each task would write differently, and no user needs.
-pub(super) fn drop_caches(report: &mut Report) {
+pub(super) fn drop_caches(report: &mut Report, grants: &Grants) {
     let paths = BTreeSet::from_iter(report.placements.iter().map(|it| it.path.to_path_buf()));
     let has = |folder: &Path, name: &str| {
         paths.contains(&folder.join(name)) || folder.join(name).exists()
@@ -97,12 +97,16 @@ pub(super) fn drop_caches(report: &mut Report) {
         folder.file_name().is_some_and(is_hidden)
             && has(folder, "CACHEDIR.TAG")
             && !has(folder, "pyvenv.cfg")
+            // The user may work in one.
+            && !grants.folder.starts_with(folder)
+            && !grants.boundary.ways.contains(folder)
+            && !grants.boundary.trees.contains(folder)
     };
-    // SQLite builds this index of a log again, and a mere reader leaves it and an empty log.
+    // SQLite builds this index of a log again when it opens the database.
     let consulted = report.placements.iter().filter(|it| it.original.is_some());
     let indexes = BTreeSet::from_iter(consulted.map(|it| with_ending(&it.path, "-shm")));
     let stays = |path: &Path| !path.ancestors().any(is_cache) && !indexes.contains(path);
-    report.placements.retain(|placement| stays(&placement.path));
+    report.placements.retain(|placement| placement.is_moved || stays(&placement.path));
     // A file that was only consulted matters to those that are named after it.
     let is_consulted = |it: &Placement| {
         it.body == Body::Consulted && !it.is_moved && it.mode.is_none() && it.modified.is_none()
@@ -428,7 +432,7 @@ impl Homecoming<'_> {
                     ));
                 }
                 self.steps.append(&staged.new, path).at(path)?;
-                Ok(placement.mode.filter(|_| seen.is_some()))
+                Ok(seen.and(placement.mode))
             }
             (Body::Written, Some(found))
                 if found.is_file() && found.len() + staged.new.metadata().at(path)?.len() == 0 =>
@@ -466,7 +470,7 @@ impl Homecoming<'_> {
         let path = &*placement.path;
         // An append has the time of its arrival, so that a file never becomes older by one.
         let is_added = matches!(placement.body, Body::Appended { .. });
-        let modified = placement.modified.filter(|_| !is_added);
+        let modified = if is_added { None } else { placement.modified };
         if mode.is_none() && modified.is_none() {
             return Ok(());
         }
@@ -475,7 +479,9 @@ impl Homecoming<'_> {
             return Err(Obstacle::Outside(path.to_owned()));
         }
         self.steps.remember(path).at(path)?;
-        if let Some(mode) = mode.filter(|_| !path.is_symlink()) {
+        if let Some(mode) = mode
+            && !path.is_symlink()
+        {
             let bits = if path.is_dir() { 0o3777 } else { 0o1777 };
             fs::set_permissions(path, Permissions::from_mode(u32::from(mode) & bits)).at(path)?;
         }

@@ -10,7 +10,7 @@ const BESIDE_BIN: [&str; 5] = ["include", "lib", "lib64", "libexec", "share"];
 pub(super) struct Software {
     /// The folders that count with all that they hold.
     pub(super) whole: Vec<PathBuf>,
-    /// The folder of a venv's Python, and the links to further programs.
+    /// A venv's Python, and the links to further programs.
     pub(super) further: Vec<PathBuf>,
 }
 
@@ -34,7 +34,8 @@ pub(super) fn software_of(folder: &Path, home: Option<&Path>) -> Software {
     let pairs =
         settings.iter().flat_map(|text| text.lines()).filter_map(|line| line.split_once('='));
     let base = pairs.filter(|(name, _)| name.trim() == "home");
-    software.further.extend(base.map(|(_, folder)| PathBuf::from(folder.trim())));
+    // A task may have written the settings, so they open only a Python.
+    software.further.extend(base.map(|(_, folder)| Path::new(folder.trim()).join("python3")));
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_symlink())
             && super::paths::is_program(&entry.path())

@@ -135,7 +135,7 @@ impl Mirror {
         origin: Origin,
         journal: &mut Journal,
     ) -> Result<Option<Unwritten>, Failure> {
-        drop_caches(&mut report);
+        drop_caches(&mut report, &self.source.grants.read());
         if report == Report::default() {
             return Ok(None);
         }
@@ -157,7 +157,7 @@ impl Mirror {
         let is_committed = applied.is_ok() && marked.is_ok();
         steps.end(is_committed).context(|| "clear up after the changes of a task".into())?;
         marked?;
-        if let Some(grants) = lock.as_mut().filter(|_| is_committed) {
+        if is_committed && let Some(grants) = &mut lock {
             for tree in new_trees {
                 if grants.boundary.reach(&tree, Found::Folder) != Reach::Changeable {
                     grants.boundary.trees.insert(tree);

@@ -186,8 +186,12 @@ impl CommandRuntime {
             around.save_met_outage = saves.last_met_outage;
             notes.push(Code::Checkpoint, saves.notice());
         }
+        let is_stopped = matches!(
+            ended,
+            Ok(Ended { end: End::Cancelled { .. }, .. }) | Err(RunError::Cancelled)
+        );
         let mut ended = match &mut stage.sources.mirror {
-            Some(mirror) if !cancel.is_cancelled() => {
+            Some(mirror) if !is_stopped => {
                 mirror.finish(&context.views, folder)?;
                 ended.map_err(|error| match error {
                     // No other worker would get the program either.

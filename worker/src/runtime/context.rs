@@ -163,8 +163,9 @@ impl RuntimeContext {
         let of_account = of_account.map(|(_, home)| PathBuf::from(home));
         match self.spawner.user() {
             None => std::env::var_os("HOME").map(PathBuf::from).or(of_account),
+            Some(_) if self.is_system_user => of_account,
             // The worker's home belongs to another user.
-            Some(_) => of_account.filter(|_| self.is_system_user),
+            Some(_) => None,
         }
     }
 

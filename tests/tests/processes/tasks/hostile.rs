@@ -229,7 +229,7 @@ fn a_task_of_a_run_that_sleeps_through_a_full_disk_is_done() {
             &format!(
                 r#"TOP=$PWD; export XDG_STATE_HOME=$PWD/state; mkdir -m 777 marks; mkdir project; cd project
                 work="touch $TOP/marks/started; until test -e $TOP/marks/go; do sleep 0.1; done; echo whole >{{}}"
-                remuda run --cluster $TOP --allow-missing $TOP/marks "$work" ::: out & until test -e ../marks/started; do sleep 0.1; done
+                remuda run --cluster $TOP --copy --allow-missing $TOP/marks "$work" ::: out & until test -e ../marks/started; do sleep 0.1; done
                 sleep 2; cat /dev/zero >{0}/all || sleep 2; rm {0}/all; sleep 2; touch ../marks/go; wait $!; cat out"#,
                 disk.folder().display()
             ),

@@ -122,7 +122,7 @@ impl Comparison {
     ) -> io::Result<()> {
         let folder = open_folder(layout, path.parent().unwrap_or(path))?;
         let now = State::at(&folder, path)?;
-        let known = baseline.get(path).filter(|_| !is_in_new);
+        let known = if is_in_new { None } else { baseline.get(path) };
         let old = known.map(|known| known.state);
         let is_folder =
             |state: Option<State>| state.is_some_and(|it| it.kind == FileType::Directory);

@@ -141,7 +141,7 @@ impl MirrorCopy {
             let begin = |copied: &Copied| {
                 let is_small =
                     matches!(&copied.entry, Entry::Present(it) if it.length <= SMALL_BYTES);
-                let file = copied.content.filter(|_| is_small)?;
+                let file = if is_small { copied.content? } else { return None };
                 Some(self.client.begin_get(file, 0..u64::MAX, SMALL_BYTES))
             };
             for (copied, begun) in batch.iter().zip(Vec::from_iter(batch.iter().map(begin))) {
