@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-long test-all test-workflows test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote docs pictures test-install test-source test-snakemake test-gromacs test-ssh test-kubernetes test-slurm test-systemd test-arm64 sim years fuzz chaos life bench figures compare compare-run images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check-sources check wheel released demo quick test test-long test-all test-workflows test-rust test-processes test-closed test-python test-pythons test-web test-libraries test-remote docs pictures test-install test-source test-snakemake test-gromacs test-work test-ssh test-kubernetes test-slurm test-systemd test-arm64 sim years fuzz chaos life bench figures compare compare-run images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -166,6 +166,10 @@ test-snakemake: setup-tests ## run a workflow through the Snakemake plugin; need
 test-gromacs: setup-tests ## run GROMACS through killed workers and a preemption; needs gromacs
 	@timeout $(BUILD_TIMEOUT) $(build_program)
 	@timeout 1800 scripts/systems/test-gromacs target/debug/remuda
+
+test-work: setup-tests ## compare twelve pieces of real work on a cluster with a shell's loop; needs what scripts/systems/test-work lists
+	@timeout $(BUILD_TIMEOUT) $(build_program)
+	@timeout 1800 scripts/systems/test-work target/debug/remuda
 
 test-ssh: setup-tests ## make, repair, upgrade and purge a cluster with `remuda up`; needs root and openssh-server
 	@timeout $(BUILD_TIMEOUT) $(build_program)

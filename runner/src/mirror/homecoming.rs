@@ -5,7 +5,6 @@
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
 use std::io::{self, BufRead, BufReader, Read};
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 
@@ -13,9 +12,7 @@ use client::{Client, ClientError};
 use node::files::set_time;
 use parking_lot::RwLock;
 use proto::ids::JobId;
-use proto::mirror::{
-    Attributes, Body, Creation, Kind, Original, Placement, Report, is_hidden, output_name,
-};
+use proto::mirror::{Attributes, Body, Creation, Kind, Original, Placement, Report, output_name};
 use proto::segment::Output;
 use proto::status::OutputKind;
 use rustix::fs::{Access, access};
@@ -84,44 +81,6 @@ impl<T> At<T> for io::Result<T> {
             _ => Obstacle::Refused(path.to_owned(), error.to_string()),
         })
     }
-}
-
-/// Takes out what each task would write differently, and no user needs.
-pub(super) fn drop_caches(report: &mut Report, grants: &Grants) {
-    let paths = BTreeSet::from_iter(report.placements.iter().map(|it| it.path.to_path_buf()));
-    let has = |folder: &Path, name: &str| {
-        paths.contains(&folder.join(name)) || folder.join(name).exists()
-    };
-    // The tag is also in uv's venvs, and in the visible `target` of cargo.
-    let is_cache = |folder: &Path| {
-        folder.file_name().is_some_and(is_hidden)
-            && has(folder, "CACHEDIR.TAG")
-            && !has(folder, "pyvenv.cfg")
-            // The user may work in one.
-            && !grants.folder.starts_with(folder)
-            && !grants.boundary.ways.contains(folder)
-            && !grants.boundary.trees.contains(folder)
-    };
-    // SQLite builds this index of a log again when it opens the database.
-    let consulted = report.placements.iter().filter(|it| it.original.is_some());
-    let indexes = BTreeSet::from_iter(consulted.map(|it| with_ending(&it.path, "-shm")));
-    let stays = |path: &Path| !path.ancestors().any(is_cache) && !indexes.contains(path);
-    report.placements.retain(|placement| placement.is_moved || stays(&placement.path));
-    // A file that was only consulted matters to those that are named after it.
-    let is_consulted = |it: &Placement| {
-        it.body == Body::Consulted && !it.is_moved && it.mode.is_none() && it.modified.is_none()
-    };
-    let has_relatives = |path: &Path| {
-        let start = path.as_os_str().as_bytes();
-        let after = paths.range(with_ending(path, "-")..).next();
-        after.is_some_and(|other| other.as_os_str().as_bytes().starts_with(start))
-    };
-    let linked = BTreeSet::from_iter(report.placements.iter().filter_map(|it| {
-        if let Body::HardLink(target) = &it.body { Some(target.clone()) } else { None }
-    }));
-    report
-        .placements
-        .retain(|it| !is_consulted(it) || has_relatives(&it.path) || linked.contains(&it.path));
 }
 
 impl Homecoming<'_> {
@@ -519,12 +478,6 @@ fn refused(path: &Path, why: &str) -> Obstacle {
 fn is_same_entry(found: &Metadata, seen: &Attributes) -> bool {
     let kind = attributes_of(found, true).kind;
     found.ino() == seen.inode && std::mem::discriminant(&kind) == std::mem::discriminant(&seen.kind)
-}
-
-fn with_ending(path: &Path, ending: &str) -> PathBuf {
-    let mut longer = path.to_owned();
-    longer.as_mut_os_string().push(ending);
-    longer
 }
 
 /// Returns true if two files begin with the same line, and the second has more. A program that writes a header only

@@ -7,10 +7,12 @@
 mod allowed_gaps;
 mod answers;
 mod boundary;
+mod caches;
 pub(crate) mod code;
 pub(crate) mod code_check;
 mod covers;
 mod entries;
+mod git;
 pub(crate) mod grants;
 pub(crate) mod homecoming;
 mod installations;

@@ -1,17 +1,14 @@
 //! Says at the end of a run what tasks have needed in vain, and which private files have left.
 
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
-use std::io::Write;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use node::text::first_few;
 use proto::mirror::is_hidden;
 
 use super::answers::Record;
 use super::boundary::{Found, Reach};
+use super::git;
 use super::grants::Grants;
 use super::paths::typed_from;
 
@@ -88,27 +85,9 @@ pub(super) fn private_files(grants: &Grants, sent: &BTreeSet<PathBuf>) -> Option
             None => {}
         }
     }
-    private.extend(ignored_by_git(&grants.project, &others).unwrap_or_default());
+    private.extend(git::ignored_among(&grants.project, &others).unwrap_or_default());
     let names = Vec::from_iter(private.iter().map(|path| typed_from(path, &grants.folder)));
     (!names.is_empty()).then(|| {
         format!("these hidden or git-ignored files were sent to the cluster: {}", first_few(names))
     })
-}
-
-fn ignored_by_git(project: &Path, paths: &[&PathBuf]) -> Option<Vec<PathBuf>> {
-    if paths.is_empty() || !project.join(".git").exists() {
-        return None;
-    }
-    let mut git = Command::new("git");
-    // A task may have written the repository's settings.
-    git.args(["-c", "core.fsmonitor=false", "check-ignore", "-z", "--stdin"]).current_dir(project);
-    let mut git =
-        git.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
-    let mut input = git.stdin.take()?;
-    let list =
-        Vec::from_iter(paths.iter().flat_map(|it| [it.as_os_str().as_bytes(), b"\0"].concat()));
-    std::thread::spawn(move || input.write_all(&list));
-    let printed = git.wait_with_output().ok()?.stdout;
-    let ignored = printed.split(|byte| *byte == 0).filter(|path| !path.is_empty());
-    Some(ignored.map(|path| OsStr::from_bytes(path).into()).collect())
 }

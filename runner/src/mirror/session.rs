@@ -15,8 +15,9 @@ use terminal::output;
 
 use super::answers::{Consent, Source};
 use super::boundary::{Found, Reach};
+use super::caches::{drop_caches, drop_refreshed_indexes};
 use super::grants::Grants;
-use super::homecoming::{Homecoming, Obstacle, Origin, drop_caches};
+use super::homecoming::{Homecoming, Obstacle, Origin};
 use super::paths::typed_from;
 use super::remarks::{Remedies, private_files};
 use super::replacing::Writers;
@@ -136,6 +137,7 @@ impl Mirror {
         journal: &mut Journal,
     ) -> Result<Option<Unwritten>, Failure> {
         drop_caches(&mut report, &self.source.grants.read());
+        drop_refreshed_indexes(&mut report, &self.source.grants.read(), outputs, &self.client);
         if report == Report::default() {
             return Ok(None);
         }
@@ -210,7 +212,10 @@ impl Mirror {
                 "--copy sends workers without FUSE all that tasks may change, read or not: {size}"
             )
         });
-        self.remedies.hint(&grants.folder).or(copy)
+        let unseen = record.has_copied.then(|| {
+            "a worker without FUSE has only the files that --dry-run names; --include adds others".to_owned()
+        });
+        self.remedies.hint(&grants.folder).or(copy).or(unseen)
     }
 
     /// Returns the source of a task's version for `remuda get`, or else the task and the path.

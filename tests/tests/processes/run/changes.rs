@@ -114,7 +114,8 @@ fn git_commits_and_packs_as_in_a_loop() {
         r#"git init -q r; echo 1 >r/a; export GIT_AUTHOR_NAME=a GIT_AUTHOR_EMAIL=a@b GIT_COMMITTER_NAME=a GIT_COMMITTER_EMAIL=a@b
         git -C r add a; git -C r commit -qm first; echo 2 >r/a
         run $(env | sed -n 's/^\(GIT_[AC][A-Z_]*\)=.*/--env \1/p') 'cd {}; git commit -qam second && git gc -q' ::: r 2>../said
-        git -C r log --format=%s | xargs; git -C r fsck; git -C r status --short"#,
-        "second first\n",
+        git -C r log --format=%s | xargs; git -C r fsck; git -C r status --short
+        cd r; git tag -am v1 v1; touch a; run "git describe --dirty; sleep 0.2; :" ::: 1 2 3 2>../../said | xargs"#,
+        "second first\nv1 v1 v1\n",
     );
 }
