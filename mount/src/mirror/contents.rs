@@ -60,6 +60,9 @@ impl Tree {
     pub(super) fn open(&mut self, number: Number, flags: OpenFlags) -> Result<(), Errno> {
         let has = |flag| flags.0 & flag != 0;
         let reads = flags.acc_mode() != OpenAccMode::O_WRONLY;
+        if flags.acc_mode() != OpenAccMode::O_RDONLY || has(libc::O_TRUNC) {
+            self.leave_shared_copy(number)?;
+        }
         if has(libc::O_TRUNC) {
             self.truncate(number, 0)?;
         } else if !reads {
@@ -97,6 +100,9 @@ impl Tree {
     pub(super) fn release(&mut self, number: Number) {
         let Ok(node) = self.node_mut(number) else { return };
         node.open_count = node.open_count.saturating_sub(1);
+        if node.open_count == 0 {
+            node.shared_backing = None;
+        }
         self.close_if_unused(number);
         self.drop_if_unused(number);
     }
@@ -143,6 +149,7 @@ impl Tree {
     ) -> Result<(), Errno> {
         self.change(number)?;
         if let Some(length) = wanted.length {
+            self.leave_shared_copy(number)?;
             self.truncate(number, length)?;
             self.close_if_unused(number);
         }
@@ -166,21 +173,12 @@ impl Tree {
     pub(super) fn whole_file(&mut self, number: Number) -> Result<&File, Errno> {
         if !matches!(self.node(number)?.body, Body::Written(_)) {
             self.change(number)?;
-            let stored @ (_, length) = self.fetch(number)?;
+            let stored = self.fetch(number)?;
             let node = self.node(number)?;
             // The appended bytes are in the file with the node's own number. No node has this one.
             let local = self.new_local(Number::MAX - number, node.fate)?;
             let mut copy = local.file.as_ref().ok_or(Errno::EBADF)?;
-            for offset in (0..length).step_by(BLOCK_BYTES) {
-                if self.requester.is_gone() {
-                    return Err(Errno::EINTR);
-                }
-                let (sender, arrived) = channel();
-                self.read_stored(stored, offset, BLOCK_BYTES as u64, move |it| _ = sender.send(it));
-                let bytes = arrived.recv().map_err(|_| Errno::EIO)??;
-                write_sparse(&bytes, offset, |piece, at| copy.write_all_at(piece, at))?;
-            }
-            copy.set_len(length)?;
+            self.copy_stored(stored, copy)?;
             if let Some(appended) = node.local() {
                 io::Seek::seek(&mut copy, io::SeekFrom::End(0))?;
                 io::copy(&mut File::open(&appended.path)?, &mut copy)?;
@@ -189,6 +187,24 @@ impl Tree {
             self.node_mut(number)?.body = Body::Written(LocalFile { writes: Writes::Any, ..local });
         }
         self.open_file(number)
+    }
+
+    pub(super) fn copy_stored(
+        &self,
+        stored @ (_, length): (FileId, u64),
+        copy: &File,
+    ) -> Result<(), Errno> {
+        for offset in (0..length).step_by(BLOCK_BYTES) {
+            if self.requester.is_gone() {
+                return Err(Errno::EINTR);
+            }
+            let (sender, arrived) = channel();
+            self.read_stored(stored, offset, BLOCK_BYTES as u64, move |it| _ = sender.send(it));
+            let bytes = arrived.recv().map_err(|_| Errno::EIO)??;
+            write_sparse(&bytes, offset, |piece, at| copy.write_all_at(piece, at))?;
+        }
+        copy.set_len(length)?;
+        Ok(())
     }
 
     fn open_file(&mut self, number: Number) -> Result<&File, Errno> {
@@ -232,7 +248,7 @@ impl Tree {
     }
 
     /// Has the caller store a file, and returns it with its length. The node takes that version's attributes.
-    fn fetch(&mut self, number: Number) -> Result<(FileId, u64), Errno> {
+    pub(super) fn fetch(&mut self, number: Number) -> Result<(FileId, u64), Errno> {
         let path = self.node(number)?.original.as_ref().ok_or(Errno::EINVAL)?.path.clone();
         let answer = self.ask(&Question::Content(path.clone()), &path)?;
         let Answer::Content(attributes, file) = &*answer else { return Err(Errno::EIO) };

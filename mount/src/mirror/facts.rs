@@ -13,6 +13,8 @@ use proto::mirror::{
 };
 use proto::time::Duration;
 
+use super::shared_files::SharedFiles;
+
 /// How long a task waits for a caller that is away.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -44,6 +46,7 @@ impl From<ClientError> for Unanswered {
 pub struct Facts {
     pub job: JobId,
     pub plan: MirrorPlan,
+    pub(super) shared_files: SharedFiles,
     client: Arc<Client>,
     known: Mutex<HashMap<Question, Arc<Answer>>>,
 }
@@ -51,7 +54,7 @@ pub struct Facts {
 impl Facts {
     #[must_use]
     pub fn new(job: JobId, plan: MirrorPlan, client: Arc<Client>) -> Facts {
-        Facts { job, plan, client, known: Mutex::default() }
+        Facts { job, plan, client, shared_files: SharedFiles::default(), known: Mutex::default() }
     }
 
     /// Waits for the answer to a question, as long as it `is_wanted`.

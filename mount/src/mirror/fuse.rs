@@ -13,9 +13,9 @@ use std::time::SystemTime;
 
 use fuser::{
     BackingId, BsdFileFlags, Errno, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate,
-    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
-    TimeOrNow, WriteFlags,
+    INodeNo, InitFlags, KernelConfig, LockOwner, OpenAccMode, OpenFlags, RenameFlags, ReplyAttr,
+    ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs,
+    ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
 use parking_lot::{Mutex, MutexGuard};
 use proto::limits::NAME_BYTES;
@@ -78,12 +78,22 @@ impl Connection {
     fn backing<'a>(
         &self,
         tree: &'a mut Tree,
-        number: Number,
+        (number, flags): (Number, OpenFlags),
         register: impl FnOnce(&std::fs::File) -> io::Result<BackingId>,
     ) -> Option<&'a BackingId> {
-        let node = tree.node_mut(number).ok()?;
-        let Body::Written(local) = &mut node.body else { return None };
-        if self.passes_through && node.open_count == 1 {
+        let node = tree.node(number).ok()?;
+        let may_begin = self.passes_through && node.open_count == 1;
+        if matches!(node.body, Body::Stored) {
+            if may_begin
+                && flags.acc_mode() == OpenAccMode::O_RDONLY
+                && let Some(copy) = tree.shared_copy(number)
+            {
+                tree.node_mut(number).ok()?.shared_backing = register(&copy).ok();
+            }
+            return tree.node(number).ok()?.shared_backing.as_ref();
+        }
+        let Body::Written(local) = &mut tree.node_mut(number).ok()?.body else { return None };
+        if may_begin {
             local.backing = register(local.file.as_ref()?).ok();
         }
         local.backing.as_ref()
@@ -285,8 +295,9 @@ impl Filesystem for Connection {
             Ok(attributes) => attributes,
             Err(error) => return reply.error(error),
         };
+        let opening = (attributes.ino.0, OpenFlags(flags));
         let (handle, flags) = (FileHandle(0), FopenFlags::empty());
-        match self.backing(&mut tree, attributes.ino.0, |file| reply.open_backing(file)) {
+        match self.backing(&mut tree, opening, |file| reply.open_backing(file)) {
             Some(backing) => {
                 reply.created_passthrough(
                     &UNCHANGING,
@@ -307,7 +318,7 @@ impl Filesystem for Connection {
             return reply.error(error);
         }
         let caching = self.caching(&tree, number.0);
-        match self.backing(&mut tree, number.0, |file| reply.open_backing(file)) {
+        match self.backing(&mut tree, (number.0, flags), |file| reply.open_backing(file)) {
             Some(backing) => reply.opened_passthrough(FileHandle(0), FopenFlags::empty(), backing),
             None => reply.opened(FileHandle(0), caching),
         }

@@ -9,6 +9,7 @@ mod facts;
 mod fuse;
 mod mounted;
 mod nodes;
+mod shared_files;
 mod tree;
 
 pub use self::facts::{Facts, Unanswered};

@@ -43,6 +43,8 @@ pub(super) struct Node {
     pub(super) link_count: u32,
     pub(super) open_count: u32,
     pub(super) decided: Decided,
+    /// Set while the kernel reads a copy of the caller's file that other slots use too.
+    pub(super) shared_backing: Option<BackingId>,
 }
 
 /// What becomes of the changes to a node.
@@ -109,6 +111,7 @@ impl Node {
             link_count: 1,
             open_count: 0,
             decided: Decided::default(),
+            shared_backing: None,
         }
     }
 

@@ -290,7 +290,7 @@ impl Tree {
         Ok(self.node(folder)?.device)
     }
 
-    fn add(&mut self, node: Node) -> Number {
+    pub(super) fn add(&mut self, node: Node) -> Number {
         self.last_number += 1;
         self.nodes.insert(self.last_number, node);
         self.last_number

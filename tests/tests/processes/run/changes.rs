@@ -119,3 +119,15 @@ fn git_commits_and_packs_as_in_a_loop() {
         "second first\nv1 v1 v1\n",
     );
 }
+
+#[test]
+fn a_write_beside_a_reader_of_a_large_file_reaches_no_other_slot() {
+    prints(
+        "auto",
+        r#"head -c 20M /dev/urandom >large; sum=$(md5sum <large)
+        meet() { touch $1/$2$3; until test $(ls $1 | grep -c $2) = 2; do sleep 0.05; done; }; export -f meet
+        run -k "md5sum <large >/dev/null; meet $TOP/marks read {}; exec 3<large; test {} = b || printf 1 | dd of=large conv=notrunc status=none
+            meet $TOP/marks wrote {}; test {} = a && head -c1 large || md5sum <large" ::: a b | sed "s/$sum/ old/"; head -c1 large; wc -c <large"#,
+        "1 old\n120971520\n",
+    );
+}
