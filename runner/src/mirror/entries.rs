@@ -123,3 +123,8 @@ pub(super) fn attributes_of(found: &Metadata, may_change: bool) -> Attributes {
 pub(super) fn failed(error: &io::Error) -> Answer {
     Answer::Failed(error.raw_os_error().unwrap_or(rustix::io::Errno::NOENT.raw_os_error()))
 }
+
+pub(super) fn is_same_entry(found: &Metadata, seen: &Attributes) -> bool {
+    let kind = attributes_of(found, true).kind;
+    found.ino() == seen.inode && std::mem::discriminant(&kind) == std::mem::discriminant(&seen.kind)
+}

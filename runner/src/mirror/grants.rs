@@ -30,6 +30,7 @@ const COVERS: usize = 128;
 /// The venvs that commands name by their paths, or that tools such as uv find by themselves.
 const PROJECT_VENVS: [&str; 2] = [".venv/bin", "venv/bin"];
 
+#[derive(Default)]
 pub(crate) struct Grants {
     pub(super) boundary: Boundary,
     /// The current folder, and the git work tree around it or else that folder again.

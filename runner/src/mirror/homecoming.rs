@@ -2,8 +2,10 @@
 //!
 //! The report comes from another machine, so each path is checked against the boundary at the moment of its change.
 
+mod checks;
+
 use std::collections::{BTreeSet, HashMap};
-use std::fs::{self, DirBuilder, File, Metadata, Permissions};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
@@ -12,21 +14,17 @@ use client::{Client, ClientError};
 use node::files::set_time;
 use parking_lot::RwLock;
 use proto::ids::JobId;
-use proto::mirror::{Attributes, Body, Creation, Kind, Original, Placement, Report, output_name};
+use proto::mirror::{Body, Original, Placement, Report, output_name};
 use proto::segment::Output;
 use proto::status::OutputKind;
-use rustix::fs::{Access, access};
 
 use super::boundary::Reach;
-use super::covers::cover_of;
-use super::entries::attributes_of;
+use super::entries::is_same_entry;
 use super::grants::Grants;
-use super::paths::{is_direct, without_dots};
+use super::obstacle::{At, CHANGED, Obstacle, TAKEN, conflict, refused};
+use super::paths::is_direct;
 use super::replacing::{Writers, copy_attributes, is_own_stream};
 use super::transaction::Transactions;
-
-const CHANGED: &str = "it was changed meanwhile, here or by another task";
-const TAKEN: &str = "something else has that name by now";
 
 /// The longest line that is taken for a header.
 const HEADER_BYTES: u64 = 64 << 10;
@@ -40,15 +38,6 @@ pub(crate) struct Origin {
     pub(crate) is_adopted: bool,
     /// True if it has seen the changes of all earlier tasks.
     pub(crate) is_in_turn: bool,
-}
-
-/// The reason why a task's changes stay in the cluster.
-pub(crate) enum Obstacle {
-    /// Another attempt after the other tasks could succeed.
-    Conflict(PathBuf, String),
-    Outside(PathBuf),
-    Refused(PathBuf, String),
-    Cluster(ClientError),
 }
 
 pub(super) struct Homecoming<'a> {
@@ -67,20 +56,6 @@ struct Staged {
     new: PathBuf,
     /// For the file that this replaces.
     old: PathBuf,
-}
-
-/// Names the path of an error.
-trait At<T> {
-    fn at(self, path: &Path) -> Result<T, Obstacle>;
-}
-
-impl<T> At<T> for io::Result<T> {
-    fn at(self, path: &Path) -> Result<T, Obstacle> {
-        self.map_err(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => conflict(path, TAKEN),
-            _ => Obstacle::Refused(path.to_owned(), error.to_string()),
-        })
-    }
 }
 
 impl Homecoming<'_> {
@@ -138,120 +113,13 @@ impl Homecoming<'_> {
         }
         let new_names = report.placements.iter().filter(|it| it.original.is_none() || it.is_moved);
         for link in new_names.filter(|placement| placement.path.is_symlink()) {
-            check_target(grants, &link.path)?;
+            Homecoming::check_target(grants, &link.path)?;
         }
         self.steps.close_folders().at(&grants.folder)?;
         modes
             .into_iter()
             .rev()
             .try_for_each(|(placement, mode)| self.set_attributes(placement, mode))
-    }
-
-    fn check_versions(&mut self, grants: &Grants, report: &Report) -> Result<(), Obstacle> {
-        for Original { path, attributes } in &report.removals {
-            if let Ok(found) = path.symlink_metadata() {
-                self.check_place(grants, path)?;
-                let is_changed = !found.is_dir() && !self.is_as_seen(&found, attributes, false);
-                if is_changed || !is_same_entry(&found, attributes) {
-                    return Err(conflict(path, CHANGED));
-                }
-                self.check_other_writer(grants, path)?;
-                self.check_unused(path, &found)?;
-            }
-        }
-        for placement in &report.placements {
-            if placement.body != Body::NewFolder
-                && placement.mode.is_some_and(|mode| mode & 0o6000 != 0)
-                && !placement.original.as_ref().is_some_and(|it| it.attributes.kind == Kind::Folder)
-            {
-                return Err(refused(
-                    &placement.path,
-                    "a task may not set a setuid or setgid bit here",
-                ));
-            }
-            let Some(Original { path, attributes }) = &placement.original else { continue };
-            self.check_place(grants, path)?;
-            let found = match path.symlink_metadata() {
-                Ok(found) => found,
-                Err(_)
-                    if self.origin.is_adopted
-                        && placement.body == Body::Written
-                        && !placement.is_moved =>
-                {
-                    continue;
-                }
-                Err(_) => return Err(conflict(path, "it was deleted or moved meanwhile")),
-            };
-            let needs_version = matches!(
-                placement.body,
-                Body::Written | Body::Consulted | Body::Appended { was_read: true }
-            );
-            let mode = (found.mode() & 0o7777) as u16;
-            if !is_same_entry(&found, attributes)
-                || needs_version
-                    && !self.is_as_seen(&found, attributes, placement.body == Body::Written)
-                || placement.mode.is_some_and(|wanted| mode != wanted && mode != attributes.mode)
-            {
-                return Err(conflict(path, CHANGED));
-            }
-            if placement.body == Body::Written {
-                self.check_other_writer(grants, path)?;
-                self.check_unused(path, &found)?;
-                // Otherwise the task has met the same protection, and has got past it.
-                if attributes.mode & 0o200 != 0 && access(&path.0, Access::WRITE_OK).is_err() {
-                    return Err(refused(path, "you may not write it here"));
-                } else if found.nlink() > 1 {
-                    return Err(refused(
-                        path,
-                        "the task has not seen the change in its other hard links",
-                    ));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// A rollback changes an entry's `ctime`, and so does each new hard link to it.
-    fn is_as_seen(&self, found: &Metadata, seen: &Attributes, is_strict: bool) -> bool {
-        let now = attributes_of(found, true);
-        (now.length, now.modified) == (seen.length, seen.modified)
-            && (now.changed == seen.changed || !is_strict || self.origin.is_adopted)
-    }
-
-    /// Fails if a task of this run has written a file. Which of the two is last would be a matter of chance.
-    fn check_other_writer(&self, grants: &Grants, path: &Path) -> Result<(), Obstacle> {
-        let has_content = || path.symlink_metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
-        match grants.placed.get(path) {
-            Some((job, task)) if !self.origin.is_in_turn && has_content() => {
-                Err(conflict(path, &format!("the task job:{job}/{task} has written it too")))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Fails if a program would go on writing into a file that has lost its name.
-    fn check_unused(&mut self, path: &Path, found: &Metadata) -> Result<(), Obstacle> {
-        if is_own_stream(found) {
-            Err(refused(path, "this run prints into it"))
-        } else if found.is_file() && self.writers.hold(path) {
-            Err(refused(path, "a program here has it open for writing"))
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Fails unless the entry at a path may change now.
-    fn check_place(&self, grants: &Grants, path: &Path) -> Result<(), Obstacle> {
-        if !grants.admits(path) {
-            return Err(conflict(path, "its folder is gone, or has become a link"));
-        }
-        let found = path.symlink_metadata().ok();
-        let is_in_new = self.new_trees.iter().any(|tree| path.starts_with(tree))
-            && !path.ancestors().any(node::private_keys::is_key_folder);
-        if is_in_new || grants.reach(path, found.as_ref()) == Reach::Changeable {
-            return Ok(());
-        }
-        Err(Obstacle::Outside(path.to_owned()))
     }
 
     /// Returns an unused place on the file system of a path, in a folder that stays where it is.
@@ -452,34 +320,6 @@ impl Homecoming<'_> {
     }
 }
 
-/// Fails if a link leads to a file of the user that tasks may not read. As an item, it would open that.
-fn check_target(grants: &Grants, link: &Path) -> Result<(), Obstacle> {
-    let target = link.with_file_name(link.read_link().at(link)?);
-    let real = target.ancestors().find_map(|start| {
-        Some(without_dots(&start.canonicalize().ok()?.join(target.strip_prefix(start).ok()?)))
-    });
-    let real = real.unwrap_or(target);
-    let reach = grants.reach(&real, real.metadata().ok().as_ref());
-    let is_open =
-        matches!(reach, Reach::Changeable | Reach::Readable | Reach::OfWorker(Creation::OnWorker));
-    let is_of_system =
-        real.parent().is_some_and(|folder| cover_of(folder).is_none()) && cover_of(&real).is_none();
-    if is_open || is_of_system { Ok(()) } else { Err(Obstacle::Outside(real)) }
-}
-
-fn conflict(path: &Path, why: &str) -> Obstacle {
-    Obstacle::Conflict(path.to_owned(), why.to_owned())
-}
-
-fn refused(path: &Path, why: &str) -> Obstacle {
-    Obstacle::Refused(path.to_owned(), why.to_owned())
-}
-
-fn is_same_entry(found: &Metadata, seen: &Attributes) -> bool {
-    let kind = attributes_of(found, true).kind;
-    found.ino() == seen.inode && std::mem::discriminant(&kind) == std::mem::discriminant(&seen.kind)
-}
-
 /// Returns true if two files begin with the same line, and the second has more. A program that writes a header only
 /// into an empty file has then done so twice.
 fn has_same_header(present: &Path, added: &Path) -> io::Result<bool> {
@@ -492,3 +332,6 @@ fn has_same_header(present: &Path, added: &Path) -> io::Result<bool> {
     let (line, has_more) = start(added)?;
     Ok(has_more && start(present)? == (line, true))
 }
+
+#[cfg(test)]
+mod tests;

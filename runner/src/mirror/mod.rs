@@ -17,6 +17,7 @@ pub(crate) mod grants;
 pub(crate) mod homecoming;
 mod installations;
 pub(crate) mod language;
+mod obstacle;
 pub(crate) mod paths;
 pub(crate) mod program;
 mod remarks;

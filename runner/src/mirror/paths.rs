@@ -40,7 +40,12 @@ pub(crate) fn without_dots(path: &Path) -> PathBuf {
 /// Returns true for an absolute path without `..`, whose folders are no links. Workers may name only such paths.
 pub(crate) fn is_direct(path: &Path) -> bool {
     let is_real = |folder: &Path| folder.canonicalize().is_ok_and(|real| real == folder);
-    path.is_absolute() && path.file_name().is_some() && path.parent().is_some_and(is_real)
+    // With a last slash or dot, Linux would follow a link.
+    let is_tidy = PathBuf::from_iter(path.components()).as_os_str() == path.as_os_str();
+    is_tidy
+        && path.is_absolute()
+        && path.file_name().is_some()
+        && path.parent().is_some_and(is_real)
 }
 
 pub(crate) fn is_of_kernel(path: &Path) -> bool {

@@ -17,12 +17,13 @@ use super::answers::{Consent, Source};
 use super::boundary::{Found, Reach};
 use super::caches::{drop_caches, drop_refreshed_indexes};
 use super::grants::Grants;
-use super::homecoming::{Homecoming, Obstacle, Origin};
+use super::homecoming::{Homecoming, Origin};
+use super::obstacle::Obstacle;
 use super::paths::typed_from;
 use super::remarks::{Remedies, private_files};
 use super::replacing::Writers;
 use super::server::Server;
-use super::transaction::Transactions;
+use super::transaction::{Transactions, folder_of_logs};
 use crate::items::tasks::Task;
 use crate::resume::journal::{Journal, Mark};
 
@@ -142,7 +143,9 @@ impl Mirror {
             return Ok(None);
         }
         let mark = Mark::of(origin.job, origin.task);
-        let steps = self.transactions.get_or_insert_with(|| Transactions::new(journal.path()));
+        let steps = self
+            .transactions
+            .get_or_insert_with(|| Transactions::new(journal.path(), folder_of_logs()));
         steps.begin(mark).context(|| "write the log of changes".into())?;
         let mut homecoming = Homecoming {
             client: &self.client,

@@ -56,6 +56,7 @@ enum Step {
 
 pub(super) struct Transactions {
     journal: PathBuf,
+    folder_of_logs: PathBuf,
     /// Its lock shows that the run is alive. It is made for the first step.
     log: Option<(PathBuf, File)>,
     steps: Vec<Step>,
@@ -98,8 +99,9 @@ pub(crate) fn recover() {
 }
 
 impl Transactions {
-    pub(super) fn new(journal: &Path) -> Transactions {
+    pub(super) fn new(journal: &Path, folder_of_logs: PathBuf) -> Transactions {
         Transactions {
+            folder_of_logs,
             journal: journal.to_owned(),
             log: None,
             steps: Vec::new(),
@@ -195,10 +197,10 @@ impl Transactions {
 
     fn add(&mut self, step: Step) -> io::Result<()> {
         if self.log.is_none() {
-            let path = folder_of_logs().join(self.journal.file_name().unwrap_or_default());
-            DirBuilder::new().recursive(true).mode(0o700).create(folder_of_logs())?;
+            let path = self.folder_of_logs.join(self.journal.file_name().unwrap_or_default());
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.folder_of_logs)?;
             // Another run would remove a log that is not locked yet.
-            let unlocked = folder_of_logs().with_added_extension(std::process::id().to_string());
+            let unlocked = self.folder_of_logs.with_added_extension(std::process::id().to_string());
             let file = File::options().append(true).create(true).open(&unlocked)?;
             file.lock()?;
             fs::rename(unlocked, &path)?;
@@ -223,7 +225,7 @@ impl Drop for Transactions {
 }
 
 /// Machines that share a home folder may have other files at one path.
-fn folder_of_logs() -> PathBuf {
+pub(super) fn folder_of_logs() -> PathBuf {
     client::private_folder::of_runs().join("undo").join(node::machine::host_name())
 }
 
