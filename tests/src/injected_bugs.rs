@@ -126,6 +126,10 @@ mistakes! {
     ForeignSegments = "foreign-segments" Pipeline "a job is private to its owner",
     /// A worker does not learn whose tasks it gets.
     MixedSegment = "mixed-segment" Pipeline "no segment has the tasks of two owners",
+    /// The leader's relay looks an answer up under the question before it.
+    CrossedAnswer = "crossed-answer" Pipeline "the answer to its own question",
+    /// The leader's relay cuts the question off an answer.
+    LostAnswer = "lost-answer" Pipeline "a question is answered while",
     /// The masters treat every request as new.
     ForgottenWindow = "forgotten-window" Pipeline "invariant 11",
     /// The masters treat an exclusive claim on a lock as shared.

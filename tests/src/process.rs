@@ -24,6 +24,7 @@ pub(crate) mod member;
 mod merging;
 mod people;
 mod pid_files;
+mod relay;
 pub(crate) mod reusing;
 mod rings;
 mod script;
@@ -58,6 +59,7 @@ use self::locks::LockClient;
 use self::master::MasterProcess;
 use self::member::MemberProcess;
 use self::people::PersonClient;
+use self::relay::RelayClient;
 use self::rings::RingClient;
 pub(crate) use self::spec::{Folder, ProcessSpec, Start};
 use self::storage::StorageProcess;
@@ -123,6 +125,9 @@ impl Process {
             }
             ProcessSpec::FolderClient { has_checkpoints } => {
                 Process::Tier(Box::new(FolderClient::start(*has_checkpoints, start)))
+            }
+            ProcessSpec::RelayClient { place, job } => {
+                Process::Tier(Box::new(RelayClient::start(*place, *job, start, requests)))
             }
             ProcessSpec::LockClient { place } => {
                 Process::Tier(Box::new(LockClient::start(*place, start, requests)))

@@ -289,6 +289,7 @@ impl World {
             | ProcessSpec::KeyClient { .. }
             | ProcessSpec::FolderClient { .. }
             | ProcessSpec::LockClient { .. }
+            | ProcessSpec::RelayClient { .. }
             | ProcessSpec::Person { .. }
             | ProcessSpec::RingClient { .. }
             | ProcessSpec::ForeignClient { .. } => self.clients.push(id),

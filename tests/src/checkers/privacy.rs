@@ -1,4 +1,4 @@
-//! Checks that nothing of a job reaches a person who may not read it (invariant 20).
+//! Checks that nothing of a job reaches a person who may not read it (invariant 23).
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,8 @@ use proto::status::EventKind;
 
 use super::violation::{Violation, check};
 
-const PRIVATE: &str = "invariant 20: a job is private to its owner and the admins";
-const UNMIXED: &str = "invariant 20: no segment has the tasks of two owners";
+const PRIVATE: &str = "invariant 23: a job is private to its owner and the admins";
+const UNMIXED: &str = "invariant 23: no segment has the tasks of two owners";
 
 /// Checks a reply to a person who has no job.
 pub(crate) fn check_reply(person: &str, reply: &[u8]) -> Result<(), Violation> {

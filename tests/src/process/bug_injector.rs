@@ -12,6 +12,7 @@ use proto::messages::keyspace::KeyTransaction;
 use proto::messages::lock::LockTake;
 use proto::messages::node::{FeedBatch, FeedItem, LeaseRenew, LeaseReply, RangesUnfinished};
 use proto::messages::part::{TaskCancel, TaskRange};
+use proto::messages::relay::{RelayAnswer, RelayAsk};
 use proto::messages::secret::SecretList;
 use proto::messages::task::{
     AttemptRange, TaskSettled, WorkerHeartbeat, WorkerStatus, WorkerStatusReply,
@@ -66,6 +67,15 @@ impl BugInjector {
                 let mut ranges = items_of::<TaskRange>(ranges)?.to_vec();
                 ranges.iter_mut().for_each(|range| range.first_task -= 1);
                 Some(encode(&cancel, &[bytes_of(&ranges)]))
+            }
+            InjectedBug::CrossedAnswer if record.message_type() == RelayAsk::TYPE => {
+                let (ask, [question]) = record.open::<RelayAsk, 1>().ok()?;
+                let earlier = u64::from_le_bytes(question.try_into().ok()?).saturating_sub(1);
+                Some(encode(&ask, &[&earlier.to_le_bytes()]))
+            }
+            InjectedBug::LostAnswer if record.message_type() == RelayAnswer::TYPE => {
+                let (message, [_, answer]) = record.open::<RelayAnswer, 2>().ok()?;
+                Some(encode(&message, &[b"", answer]))
             }
             InjectedBug::SkippedEvent if record.message_type() == EventQuery::TYPE => {
                 let (query, parts) = record.open::<EventQuery, 1>().ok()?;

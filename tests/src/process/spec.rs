@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use fake_disk::FakeDisk;
 use node::logic::network::{Identity, Introduction, NetworkLimits};
-use proto::ids::{ClusterId, FileId, Incarnation, NodeId};
+use proto::ids::{ClusterId, FileId, Incarnation, JobId, NodeId};
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 use storage::logic::StorageLimits;
@@ -99,6 +99,8 @@ pub(crate) enum ProcessSpec {
         /// The zero-based index among the lock clients.
         place: usize,
     },
+    /// One side of the relay of a job. The one at place 0 answers.
+    RelayClient { place: usize, job: JobId },
     /// A client that reads the same files without the client library.
     ForeignClient {
         /// The zero-based index among the clients of this kind.
@@ -124,6 +126,7 @@ impl ProcessSpec {
             ProcessSpec::Person { place } => format!("p{}", place + 1),
             ProcessSpec::FolderClient { .. } => "n1".to_owned(),
             ProcessSpec::LockClient { place } => format!("l{}", place + 1),
+            ProcessSpec::RelayClient { place, .. } => format!("q{}", place + 1),
             ProcessSpec::ForeignClient { place, .. } => format!("x{}", place + 1),
             ProcessSpec::Balancer { place } => format!("b{}", place + 1),
             ProcessSpec::Worker { place, .. } => format!("w{}", place + 1),
@@ -141,6 +144,7 @@ impl ProcessSpec {
             | ProcessSpec::KeyClient { .. }
             | ProcessSpec::FolderClient { .. }
             | ProcessSpec::LockClient { .. }
+            | ProcessSpec::RelayClient { .. }
             | ProcessSpec::Person { .. }
             | ProcessSpec::RingClient { .. }
             | ProcessSpec::ForeignClient { .. } => String::new(),

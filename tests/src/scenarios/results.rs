@@ -3,6 +3,7 @@
 use proto::description::Noop;
 use proto::ids::JobId;
 use proto::messages::node::RangesLost;
+use proto::messages::relay::RelayAnswer;
 use proto::messages::task::{
     AttemptRange, TaskFree, TaskSettled, WorkerRequest, WorkerStatus, WorkerStatusReply,
 };
@@ -332,6 +333,31 @@ pub fn two_owners_share_a_worker(mistake: Option<InjectedBug>) -> ScenarioResult
                 if report_count == 20 {
                     turn.fact("the leader died");
                     turn.kill(scene, scene.at, ms(5_000));
+                }
+            }
+        }),
+    )
+}
+
+/// Two workers ask the client of a job, while first the leading master dies, and then that client.
+#[must_use]
+pub fn questions_pass_the_relay(mistake: Option<InjectedBug>) -> ScenarioResult {
+    let mut specs = cast(&[1], vec![job(1, ms(40_000))]);
+    specs.extend([0, 1, 2].map(|place| ProcessSpec::RelayClient { place, job: JOB }));
+    let mut world = stage(specs);
+    mistake.into_iter().for_each(|it| world.plant(it));
+    let mut answer_count = 0;
+    tell(
+        world,
+        Box::new(move |scene, turn| {
+            if arrives::<RelayAnswer>(scene).is_some() && scene.leads(scene.at) {
+                answer_count += 1;
+                match answer_count {
+                    20 => turn.kill(scene, scene.at, ms(5_000)),
+                    40 => turn.kill(scene, "q1", ms(5_000)),
+                    50 => turn.lose("an answer was lost"),
+                    60 => turn.fact("answers went on after both deaths"),
+                    _ => {}
                 }
             }
         }),

@@ -70,6 +70,11 @@ fn bugs_about_long_tasks_retries_and_bad_machines_are_found_by_their_stories() {
             InjectedBug::MixedSegment,
             results::two_owners_share_a_worker(Some(InjectedBug::MixedSegment)),
         ),
+        (
+            InjectedBug::CrossedAnswer,
+            results::questions_pass_the_relay(Some(InjectedBug::CrossedAnswer)),
+        ),
+        (InjectedBug::LostAnswer, results::questions_pass_the_relay(Some(InjectedBug::LostAnswer))),
         (passed, results::a_follower_passes_failed_tasks(Some(passed))),
         (duplicate, machines::two_attempts_end(Some(duplicate))),
         (
@@ -109,6 +114,7 @@ macro_rules! found {
             all.extend([InjectedBug::NoIntroduction, InjectedBug::ShiftedRetry, InjectedBug::PassedFailure]);
             all.extend([InjectedBug::LostDelay, InjectedBug::GreedyPreemption, InjectedBug::CostlyPreemption]);
             all.extend([InjectedBug::UnreportedStop, InjectedBug::MixedSegment]);
+            all.extend([InjectedBug::CrossedAnswer, InjectedBug::LostAnswer]);
             // The seeds need too long for these.
             all.extend([InjectedBug::UnheardSignal, InjectedBug::DuplicateCompletion]);
             assert!(InjectedBug::ALL.iter().all(|mistake| all.contains(mistake)));

@@ -154,6 +154,12 @@ fn two_owners_share_no_segment_through_a_failover() {
 }
 
 #[test]
+fn the_relay_answers_through_the_deaths_of_the_leader_and_of_the_client() {
+    let reported = results::questions_pass_the_relay(None);
+    happened(&reported, &["an answer was lost", "answers went on after both deaths"]);
+}
+
+#[test]
 fn a_retry_waits_for_its_delay() {
     let reported = results::retries_wait(None);
     happened(&reported, &[]);
