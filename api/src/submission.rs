@@ -15,6 +15,7 @@ mod dry_run;
 mod flow;
 mod inputs;
 mod job_plan;
+mod left_out;
 mod notes;
 mod old_outputs;
 mod placeholders;

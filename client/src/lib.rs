@@ -91,7 +91,7 @@ pub use crate::jobs::live::{
 };
 pub use crate::jobs::outline::Outline;
 pub use crate::jobs::retry::{Retried, RetryDraft, note_of_earlier_files};
-pub use crate::jobs::submission::{InputFrom, new_job_id, of_pointer};
+pub use crate::jobs::submission::{InputFrom, StoredInputs, new_job_id, of_pointer};
 pub use crate::jobs::task_list::{JobTasks, TaskList};
 pub use crate::jobs::watch::{Interest, JobRetention, JobUpdate, Watch};
 pub use crate::jobs::whole::attempts::StoredAttempt;

@@ -114,6 +114,7 @@ impl Repair {
             client.put_tree_naming(folder, &options, &mut |_| {}, &mut left_out)?;
         Repair::refuse_missing_entries(client, draft, &left_out)?;
         set_folder(draft, stored.pointer);
+        draft.options.left_out = super::left_out::names_of(folder, left_out);
         draft.labels.workdir = full_path(folder);
         notes.extend(old_outputs::note(&draft.description.outputs, &draft.options, Some(folder)));
         Ok(notes)

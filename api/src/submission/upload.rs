@@ -1,7 +1,7 @@
 //! Measures and stores the local files of a job.
 
 use client::logic::jobs::Submission;
-use client::{Client, Extent, InputFrom, TreeEdit, TreeProgress, of_pointer};
+use client::{Client, Extent, InputFrom, StoredInputs, TreeEdit, TreeProgress, of_pointer};
 use proto::description::{Input, InputSource, JobDescription, Program, Runtime, WORKDIR_INPUT};
 use proto::ids::JobId;
 use proto::name::Pointer;
@@ -89,7 +89,7 @@ impl JobPlan {
             Some(PlannedLines::Memory(list)) => Some(client.put_list(list)?),
             Some(PlannedLines::Local { path, index }) => Some(client.put_list_file(path, index)?),
         };
-        let mut so_far = (TreeProgress::default(), Vec::new());
+        let mut so_far = StoredInputs::default();
         let mut inputs = Vec::new();
         for input @ JobInput { name, entry, origin } in &self.inputs {
             let Origin::Files(from) = origin else { unreachable!("`store_pending` comes first") };
@@ -106,10 +106,14 @@ impl JobPlan {
             inputs.push(Input { name: name.clone(), source, entry: entry.clone() });
         }
         let description = JobDescription { runtime, inputs, lines, ..self.settings.clone() };
+        let mut options = self.options.clone();
+        if let Some(folder) = self.inputs.iter().find_map(JobInput::local_workdir) {
+            options.left_out = super::left_out::names_of(folder, so_far.left_out);
+        }
         let submission =
-            client.submission_with(job, self.task_count, (description, &self.options), script)?;
+            client.submission_with(job, self.task_count, (description, &options), script)?;
         let mut submission = submission.with_files_of(stored_round);
         submission.stored_round = client.renewed(submission.stored_round);
-        Ok((submission, so_far.1))
+        Ok((submission, so_far.notes))
     }
 }

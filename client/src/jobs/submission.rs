@@ -40,6 +40,15 @@ pub fn new_job_id() -> Result<JobId, ClientError> {
     Ok(JobId::from_random(node::random::bits().map_err(ClientError::Start)?))
 }
 
+/// What the inputs of one job add up to.
+#[derive(Debug, Default)]
+pub struct StoredInputs {
+    pub progress: TreeProgress,
+    pub notes: Vec<Sentence>,
+    /// The hidden entries and keys that the working folder lacks.
+    pub left_out: Vec<std::path::PathBuf>,
+}
+
 impl Client {
     /// Stores an input, or finds it and keeps it from garbage collection. `so_far` has the progress and the notes
     /// of all inputs.
@@ -49,7 +58,7 @@ impl Client {
         &self,
         from: &InputFrom,
         options: &FolderOptions,
-        so_far: &mut (TreeProgress, Vec<Sentence>),
+        so_far: &mut StoredInputs,
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<InputSource, ClientError> {
         match from.clone() {
@@ -85,7 +94,7 @@ impl Client {
         &self,
         path: &Path,
         options: &FolderOptions,
-        (so_far, notes): &mut (TreeProgress, Vec<Sentence>),
+        StoredInputs { progress: so_far, notes, left_out }: &mut StoredInputs,
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<InputSource, ClientError> {
         let metadata = std::fs::metadata(path);
@@ -98,7 +107,7 @@ impl Client {
         };
         if metadata.is_dir() {
             let (Stored { pointer: tree, .. }, noted) =
-                self.put_tree_with(path, options, &mut sum)?;
+                self.put_tree_naming(path, options, &mut sum, left_out)?;
             notes.extend(noted);
             return Ok(InputSource::Tree { tree: tree.file, length: tree.length });
         }

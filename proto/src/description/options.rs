@@ -227,6 +227,9 @@ options! {
     36 quotes_values: bool => Results,
     /// Set if tasks see the files of the machine on which `remuda run` serves them.
     37 mirror: Option<Box<MirrorPlan>> => Results,
+    /// The entries that [`WORKDIR_INPUT`] lacks, each followed by some that it holds. Those of folders end in a slash.
+    /// A task that uses one fails, so no result depends on them.
+    38 left_out: Vec<Vec<u8>> => Execution,
 }
 
 /// Returns the data format that introduced a setting.

@@ -23,6 +23,7 @@ use super::folders::baseline::FolderChange;
 use super::folders::folder::TaskFolder;
 use super::inputs::input_writes;
 use super::inputs::read_wait::ReadWait;
+use super::inputs::stand_ins::StandIns;
 use super::mirrors::mirror::Mirror;
 use super::outputs::gathering;
 use super::outputs::listing::Private;
@@ -121,6 +122,12 @@ impl CommandRuntime {
         }
         listed.is_at(RunningStage::Executed);
         let mut notes = std::mem::take(&mut setup.notes);
+        let left_out = &task.spec.options.left_out;
+        let stand_ins = match task.spec.options.start {
+            Start::Workdir => StandIns::make(&setup.start, left_out, folder.user())?,
+            _ => StandIns::default(),
+        };
+        folder.unsaved = stand_ins.places().collect();
         let old = || stage.sources.old.clone().unwrap_or_default();
         let is_from_unasked_save = setup.resumed.as_ref().is_some_and(|resumed| resumed.is_unasked);
         let saver = setup
@@ -170,7 +177,11 @@ impl CommandRuntime {
             reads_of(shared + own, own)
         };
         let supervision = Supervision::new(context, task, cancel, running, cgroup.as_ref());
-        let ended = supervision.wait(folder, &wake, saver.as_mut(), &reads);
+        // A task that has used a stand-in saves no checkpoint.
+        let with_stand_ins = || {
+            reads().max(if stand_ins.used().is_empty() { Reads::Complete } else { Reads::DataLost })
+        };
+        let ended = supervision.wait(folder, &wake, saver.as_mut(), &with_stand_ins);
         drop(cgroup);
         if has_mount && !ended.as_ref().is_ok_and(|ended| ended.end == End::Succeeded) {
             context.inputs.remount_if_broken();
@@ -180,12 +191,14 @@ impl CommandRuntime {
         let mut has_saved = false;
         if let Some(saver) = saver {
             let is_sound = ended.as_ref().is_ok_and(|ended| ended.has_whole_files)
-                && around.reads == Reads::Complete;
+                && with_stand_ins() == Reads::Complete;
             let saves = saver.finish(cancel, || is_sound);
             has_saved = saves.has_saved;
             around.save_met_outage = saves.last_met_outage;
             notes.push(Code::Checkpoint, saves.notice());
         }
+        let missed = Vec::from_iter(stand_ins.used().into_iter().map(|path| format!("{path:?}")));
+        drop(stand_ins);
         let is_stopped = matches!(
             ended,
             Ok(Ended { end: End::Cancelled { .. }, .. }) | Err(RunError::Cancelled)
@@ -214,6 +227,15 @@ impl CommandRuntime {
         if let Err(error) = folder.invalidate_pid_file() {
             // The task may have removed the file itself.
             tracing::debug!(%error, "cannot remove a task's pid file");
+        }
+        if !missed.is_empty() && matches!(ended.end, End::Succeeded | End::Failed { .. }) {
+            let missed = node::text::first_few(missed);
+            folder.explain(&format!(
+                "the task has used {missed}, which --workdir has left out: --include sends such an entry"
+            ));
+            let exit_code =
+                if let End::Failed { exit_code, .. } = ended.end { exit_code } else { 0 };
+            ended.end = End::Failed { exit_code, cause: Cause::InputFailed };
         }
         notes.coded().for_each(|(code, text)| folder.explain(&write_notice(code, text)));
         if matches!(ended.end, End::Failed { .. }) {

@@ -18,7 +18,7 @@ fn a_working_folder_leaves_out_keys_and_its_hidden_entries_unless_they_are_inclu
     prints(
         r#"mkdir -p .config in/.ssh; echo MARKenv >.env; echo MARKa >.config/a; echo MARKb >.config/b
         echo MARKinner >in/.inner; echo MARKssh >in/.ssh/id; key pem >in/pem
-        list() { remuda "$@" --wait --workdir . -- sh -c 'find . -type f | sort | xargs; false' >/dev/null 2>$TOP/said || remuda logs last --stdout; }
+        list() { remuda "$@" --wait --workdir . -- sh -c 'find . -type f -size +1c | sort | xargs; false' >/dev/null 2>$TOP/said || remuda logs last --stdout; }
         list submit; stored; grep -o '"[^"]*"' $TOP/said | head -3 | xargs
         list submit --include ./.config/a --include in/pem
         remuda retry --failed last --workdir . || echo $?
@@ -54,4 +54,22 @@ os.setxattr(".", "system.posix_acl_default", struct.pack("<I", 2) + b"".join(ent
         remuda get job:last/0/d/plain one; stat -c %a one"#,
         "2770 600 660\n2770 600 660\n660\n",
     );
+}
+
+#[test]
+fn a_task_fails_if_it_opens_what_its_working_folder_has_left_out() {
+    for inputs in ["auto", "materialise"] {
+        super::cluster::prints(
+            inputs,
+            r#"export REMUDA_CLUSTER=$TOP/.remuda; git init -q; mkdir .cache; touch .cache/CACHEDIR.TAG; echo A=1 >.env
+            printf -- '-----BEGIN %s KEY-----\n%064d\n' PRIVATE 0 >id
+            for work in '. ./.env' 'git rev-parse HEAD' 'tar c id' 'ls -lA; mkdir .cache; touch made'; do
+                remuda submit --wait --workdir . -- sh -c "$work; :" >../out 2>&1 || remuda logs last | grep -o 'used "[^"]*"'
+            done
+            remuda get job:last/0 ../got; ls -A ../got | xargs
+            remuda submit --wait --workdir . --checkpoint 1s --autosave -- sleep 2.5 >../out 2>&1
+            remuda submit --wait --workdir . --include .env -- sh -c '. ./.env; echo $A' >../out 2>&1; remuda logs last"#,
+            "used \".env\"\nused \".git\"\nused \"id\"\nmade stdout\n1\n",
+        );
+    }
 }

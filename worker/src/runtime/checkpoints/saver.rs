@@ -109,6 +109,7 @@ impl Saver {
                 surroundings: resumed.surroundings,
                 inputs_time: resumed.inputs_time,
                 inputs: Arc::clone(&folder.step_inputs),
+                unsaved: folder.unsaved.clone(),
                 old,
             },
             record: resumed.record,

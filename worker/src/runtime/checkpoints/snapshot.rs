@@ -47,6 +47,7 @@ pub(super) struct TaskFiles {
     pub(super) inputs_time: ModificationTime,
     /// Each attempt gets these anew, so they are not saved.
     pub(super) inputs: Arc<ShownInputs>,
+    pub(super) unsaved: Vec<PathBuf>,
     /// With `--only-changed`, the matches of the patterns that no earlier attempt has changed.
     pub(super) old: BTreeMap<Vec<u8>, Stamp>,
 }
@@ -116,7 +117,10 @@ impl TaskFiles {
                 shown(name)
             )));
         }
-        let left_out = names.iter().map(|name| below(SCRATCH.as_bytes(), name)).collect();
+        let unsaved = self.unsaved.iter().flat_map(|path| path.strip_prefix(&self.folder));
+        let unsaved = unsaved.map(|path| path.as_os_str().as_bytes().to_vec());
+        let left_out =
+            names.iter().map(|name| below(SCRATCH.as_bytes(), name)).chain(unsaved).collect();
         let root = open_root(&self.folder)?;
         let present = FOLDERS.into_iter().filter(|name| self.folder.join(name).exists());
         present

@@ -57,6 +57,8 @@ pub(crate) struct TaskFolder {
     pub(crate) has_checkpoints: bool,
     /// The inputs that the task of a flow has in its scratch folder.
     pub(crate) step_inputs: Arc<ShownInputs>,
+    /// The entries in it that no checkpoint has.
+    pub(crate) unsaved: Vec<PathBuf>,
     /// The state of the folder when it was created.
     untouched: FolderBaseline,
 }
@@ -119,6 +121,7 @@ impl TaskFolder {
             has_given_stream: false,
             has_checkpoints: false,
             step_inputs: Arc::default(),
+            unsaved: Vec::new(),
             untouched,
         })
     }

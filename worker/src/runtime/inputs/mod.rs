@@ -8,4 +8,5 @@ pub(crate) mod input_writes;
 pub(crate) mod per_task_inputs;
 pub(crate) mod read_wait;
 pub(crate) mod shown_inputs;
+pub(crate) mod stand_ins;
 pub(crate) mod writable_inputs;
