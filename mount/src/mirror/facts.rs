@@ -1,19 +1,18 @@
 //! Asks the caller of a job about its files, and keeps the first answer to each question.
 
 use std::collections::HashMap;
-use std::path::Path;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::{Client, ClientError};
 use parking_lot::Mutex;
-use proto::ids::JobId;
+use proto::ids::{FileId, JobId};
 use proto::messages::relay::RelayAsk;
 use proto::mirror::{
     Answer, Answers, Entry, MirrorPlan, Packed, Question, RawPath, decode, encode, is_hidden,
 };
 use proto::time::Duration;
-
-use super::shared_files::SharedFiles;
 
 /// How long a task waits for a caller that is away.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -46,15 +45,24 @@ impl From<ClientError> for Unanswered {
 pub struct Facts {
     pub job: JobId,
     pub plan: MirrorPlan,
-    pub(super) shared_files: SharedFiles,
+    pub(super) shared_files: Mutex<HashMap<FileId, Arc<SharedFile>>>,
     client: Arc<Client>,
     known: Mutex<HashMap<Question, Arc<Answer>>>,
+}
+
+/// A large file that tasks read. See `shared_files.rs`.
+#[derive(Debug)]
+pub(super) struct SharedFile {
+    /// The cache folder of the first mount that has read it.
+    pub(super) first_reader: PathBuf,
+    /// It has no name, and so ends with this value.
+    pub(super) copy: Mutex<Option<Arc<File>>>,
 }
 
 impl Facts {
     #[must_use]
     pub fn new(job: JobId, plan: MirrorPlan, client: Arc<Client>) -> Facts {
-        Facts { job, plan, client, shared_files: SharedFiles::default(), known: Mutex::default() }
+        Facts { job, plan, client, shared_files: Mutex::default(), known: Mutex::default() }
     }
 
     /// Waits for the answer to a question, as long as it `is_wanted`.

@@ -3,15 +3,14 @@
 //! Each mount has its own pages, so an index would be in memory once for each slot. The kernel can pass their reads
 //! through to one local file instead. A file that only one slot reads is not worth that copy.
 
-use std::collections::HashMap;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use fuser::Errno;
 use parking_lot::Mutex;
-use proto::ids::FileId;
 
+use super::facts::SharedFile;
 use super::nodes::{Body, Node, Number};
 use super::tree::Tree;
 
@@ -19,17 +18,6 @@ const LARGE_BYTES: u64 = 16 << 20;
 
 /// A copy must leave this part of the disk free.
 const FREE_PART: u64 = 8;
-
-/// The copies have no names, and end with this value.
-#[derive(Debug, Default)]
-pub(super) struct SharedFiles(Mutex<HashMap<FileId, Arc<Shared>>>);
-
-#[derive(Debug)]
-struct Shared {
-    /// The cache folder of the first mount that has read it.
-    first_reader: PathBuf,
-    copy: Mutex<Option<Arc<File>>>,
-}
 
 impl Tree {
     /// Returns the shared copy of a file that was just opened for reading, if it should have one.
@@ -39,9 +27,9 @@ impl Tree {
         }
         let stored @ (file, length) = self.fetch(number).ok()?;
         let folder = &self.config.cache;
-        let new = || Arc::new(Shared { first_reader: folder.clone(), copy: Mutex::default() });
+        let new = || Arc::new(SharedFile { first_reader: folder.clone(), copy: Mutex::default() });
         let shared =
-            Arc::clone(self.config.facts.shared_files.0.lock().entry(file).or_insert_with(new));
+            Arc::clone(self.config.facts.shared_files.lock().entry(file).or_insert_with(new));
         let mut copy = shared.copy.lock();
         if copy.is_none() && shared.first_reader != *folder && has_room(folder, length) {
             let path = folder.join("shared");

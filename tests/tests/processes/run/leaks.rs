@@ -33,11 +33,11 @@ fn no_link_and_no_included_folder_of_a_flow_takes_hidden_entries_or_keys_along()
     prints(
         r#"mkdir ../.aws ../data w; echo MARKaws >../.aws/keys; echo MARKdata >../data/a
         ln -s ../../.aws ../../data w; mv w/.aws w/aws; ln -s ../../.aws/keys w/keys
-        submit --workdir w -- ls; remuda logs last --stdout
+        submit --workdir w -- ls data; remuda logs last --stdout
         mkdir code; echo MARKenv >code/.env; echo MARKnamed >code/.named; key pem >code/id; touch code/a
         printf '%s\n' 'flow="f"' '[[job]]' 'name="a"' 'include=["code", "code/.named"]' 'shell="ls -A code"' 'get="stdout=out"' >f.toml
         remuda run --file f.toml; LC_ALL=C sort out | xargs; stored"#,
-        "data\n.named a\nMARKdata MARKnamed\n",
+        "a\n.named a\nMARKdata MARKnamed\n",
     );
 }
 
@@ -64,7 +64,7 @@ fn a_task_fails_if_it_opens_what_its_working_folder_has_left_out() {
             r#"export REMUDA_CLUSTER=$TOP/.remuda; git init -q; mkdir .cache; touch .cache/CACHEDIR.TAG; echo A=1 >.env
             printf -- '-----BEGIN %s KEY-----\n%064d\n' PRIVATE 0 >id
             for work in '. ./.env' 'git rev-parse HEAD' 'tar c id' 'ls -lA; mkdir .cache; touch made'; do
-                remuda submit --wait --workdir . -- sh -c "$work; :" >../out 2>&1 || remuda logs last | grep -o 'used "[^"]*"'
+                remuda submit --wait --workdir . -- sh -c "$work; :" >../out 2>&1 || remuda logs last 2>&1 | grep -o 'used "[^"]*"'
             done
             remuda get job:last/0 ../got; ls -A ../got | xargs
             remuda submit --wait --workdir . --checkpoint 1s --autosave -- sleep 2.5 >../out 2>&1
