@@ -63,7 +63,7 @@ fn a_task_fails_if_it_opens_what_its_working_folder_has_left_out() {
             inputs,
             r#"export REMUDA_CLUSTER=$TOP/.remuda; git init -q; mkdir .cache; touch .cache/CACHEDIR.TAG; echo A=1 >.env
             printf -- '-----BEGIN %s KEY-----\n%064d\n' PRIVATE 0 >id
-            for work in '. ./.env' 'git rev-parse HEAD' 'tar c id' 'ls -lA; mkdir .cache; touch made'; do
+            for work in '. ./.env' 'git rev-parse HEAD' 'tar cf a.tar id' 'ls -lA; mkdir .cache; touch made'; do
                 remuda submit --wait --workdir . -- sh -c "$work; :" >../out 2>&1 || remuda logs last 2>&1 | grep -o 'used "[^"]*"'
             done
             remuda get job:last/0 ../got; ls -A ../got | xargs
