@@ -87,6 +87,8 @@ struct OpenJob {
     has_mirror: bool,
     /// True if an earlier run has submitted it. What it has not done runs again.
     is_adopted: bool,
+    /// True if it has got a file that was edited since. Only what has come home counts.
+    is_outdated: bool,
     has_failures: bool,
     has_cancelled_tasks: bool,
     has_unwritten_files: bool,
@@ -118,11 +120,12 @@ enum State {
 impl<'a> EventLoop<'a> {
     pub(crate) fn new(
         flags: &'a Run,
-        site: Site<'a>,
+        mut site: Site<'a>,
         journal: Journal,
     ) -> Result<EventLoop<'a>, Failure> {
         let clock = Clock::start();
         let stop = Stop::on_signals().context(|| "watch for signals".into())?;
+        site.mirror().into_iter().for_each(|mirror| mirror.begin(&journal));
         let printer = Printer::new(flags.tag, site.local_name());
         Ok(EventLoop {
             flags,
@@ -173,13 +176,13 @@ impl<'a> EventLoop<'a> {
             self.journal.remove_writer();
         }
         ended = ended.and(self.journal.end()).and(journals.remove_needless_copies());
-        let hint = self.site.conclude();
+        let hints = self.site.conclude();
         drop(self.site);
         if is_reader_gone {
             // Unlike a listing, a run that ends so has left work undone.
             node::stop::die_of(rustix::process::Signal::PIPE.as_raw());
         }
-        let mut failures = self.tally.conclude(self.flags.halt, hint);
+        let mut failures = self.tally.conclude(self.flags.halt, hints);
         let has_stopped = ended.is_ok();
         failures.extend(ended.err());
         if self.stop.is_requested() && has_stopped {

@@ -33,6 +33,7 @@ use crate::mirror::scripts::CommandCode;
 use crate::mirror::session::Mirror;
 use crate::mirror::{language, program};
 use crate::resume::journal::writers::Writer;
+use crate::tally::Hints;
 
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(10);
 const RECOUNT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
@@ -269,6 +270,17 @@ impl<'a> Site<'a> {
         matches!(self.kind, Kind::Mirrored(_)) && self.flags.jobs == Some(1)
     }
 
+    /// Cancels the jobs of dead runs that nobody will resume. Their tasks would hold slots while they wait for files.
+    pub(crate) fn cancel_mirrored(&self, jobs: impl Iterator<Item = JobId>) {
+        let client = self.cluster.client();
+        for job in jobs {
+            // It may have ended, or be of another cluster.
+            if client.describe_fully(job).is_ok_and(|(it, _)| it.options().mirror.is_some()) {
+                _ = client.cancel(job);
+            }
+        }
+    }
+
     /// Returns the check for each task, if those on a cluster have code of their own.
     pub(crate) fn check_for_items(&self) -> Option<CodeCheck> {
         (!self.is_local() && runs_its_items(&sources::command_of(self.flags)))
@@ -307,11 +319,13 @@ impl<'a> Site<'a> {
     }
 
     /// Prints the notes of the run's end. Returns a hint for failed tasks, which may have missed their program or files.
-    pub(crate) fn conclude(&self) -> Option<String> {
+    pub(crate) fn conclude(&self) -> Hints {
         match &self.kind {
             Kind::Mirrored(mirror) => mirror.conclude(),
-            Kind::Local { .. } => program::hint_for_unknown(self.flags),
-            Kind::InPlace => None,
+            Kind::Local { .. } => {
+                Hints { remedy: None, guess: program::hint_for_unknown(self.flags) }
+            }
+            Kind::InPlace => Hints::default(),
         }
     }
 

@@ -70,6 +70,9 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     transaction::recover();
     overlap::await_earlier_tasks(&journals, flags)?;
     let site = Site::open(flags, &code, &folder)?;
+    if tasks.has_mirror && !flags.resume {
+        site.cancel_mirrored(journals.read()?.open_jobs.into_keys());
+    }
     tasks.slot_count = site.slot_count;
     tasks.has_array = flags.array.is_some();
     tasks.sends_functions = functions::has_any() && !site.is_local();

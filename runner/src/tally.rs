@@ -27,6 +27,14 @@ pub(crate) struct Tally {
 }
 
 #[derive(Default)]
+pub(crate) struct Hints {
+    /// It mends a refusal.
+    pub(crate) remedy: Option<String>,
+    /// It may explain the failure of a task.
+    pub(crate) guess: Option<String>,
+}
+
+#[derive(Default)]
 pub(crate) struct Cases {
     pub(crate) count: u64,
     first: Vec<String>,
@@ -70,8 +78,8 @@ impl Tally {
             >= halt.task_count
     }
 
-    /// Prints the notes, and returns the failures. `hint` goes with those of tasks.
-    pub(crate) fn conclude(&self, halt: Option<Halt>, hint: Option<String>) -> Vec<Failure> {
+    /// Prints the notes, and returns the failures.
+    pub(crate) fn conclude(&self, halt: Option<Halt>, hints: Hints) -> Vec<Failure> {
         output::notes(
             Code::Overlap,
             self.restarted.names().map(|names| {
@@ -89,7 +97,7 @@ impl Tally {
         );
         let unwritten = self.unwritten.under("tasks whose changes are not written here");
         let unwritten = unwritten.map(|text| {
-            let first = hint.as_deref().unwrap_or("--resume tries to write them again");
+            let first = hints.remedy.as_deref().unwrap_or("--resume tries to write them again");
             let in_turn = if self.has_conflicts {
                 "; `--resume -j1` runs those tasks again, one after another"
             } else {
@@ -114,6 +122,7 @@ impl Tally {
         } else {
             None
         };
+        let hint = hints.remedy.or(hints.guess);
         let failed = failed.map(|text| hint.into_iter().fold(Failure::failed(text), Failure::hint));
         [unwritten, cancelled.map(Failure::failed), failed].into_iter().flatten().collect()
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use proto::mirror::{self, Placement, RawPath, Report};
 
-use super::nodes::{Body, Decided, Fate, Node, Number, Place, ROOT, Writes};
+use super::nodes::{Body, Decided, Fate, Node, Number, Place, Writes};
 use super::tree::Tree;
 
 /// What the kernel must forget after a reset.
@@ -110,17 +110,6 @@ impl Tree {
     fn at(&self, (folder, name): &Place) -> Option<Number> {
         let Body::Folder(children) = &self.nodes.get(folder)?.body else { return None };
         *children.get(name)?
-    }
-
-    /// Returns `None` for a folder that was removed.
-    fn path_of(&self, mut folder: Number) -> Option<PathBuf> {
-        let mut names = Vec::new();
-        while folder != ROOT {
-            let place = &self.nodes.get(&folder)?.place;
-            names.push(&place.1);
-            folder = place.0;
-        }
-        Some(Path::new("/").join(PathBuf::from_iter(names.into_iter().rev())))
     }
 
     /// Returns `None` for a pipe or a socket.

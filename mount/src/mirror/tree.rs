@@ -229,10 +229,16 @@ impl Tree {
             return Err(Errno::EEXIST);
         }
         let fate = self.check_change(number)?;
+        let new_fate = self.fate_of_new(new_folder, new_name)?;
+        // The user's file would be gone.
+        if (fate, new_fate) == (Fate::ComesHome, Fate::Discarded) {
+            let path = self.path_of(new_folder).unwrap_or_default().join(new_name);
+            let hidden =
+                self.config.facts.plan.hidden_entry_above(&path).unwrap_or(&path).to_owned();
+            return Err(self.refuse(hidden));
+        }
         // Programs then copy, as they would between two disks.
-        if fate != self.fate_of_new(new_folder, new_name)?
-            || self.device_of(folder)? != self.device_of(new_folder)?
-        {
+        if fate != new_fate || self.device_of(folder)? != self.device_of(new_folder)? {
             return Err(Errno::EXDEV);
         }
         if let Some(replaced) = replaced {
@@ -286,6 +292,17 @@ impl Tree {
         }
     }
 
+    /// Returns `None` for a folder that was removed.
+    pub(super) fn path_of(&self, mut folder: Number) -> Option<PathBuf> {
+        let mut names = Vec::new();
+        while folder != ROOT {
+            let place = &self.nodes.get(&folder)?.place;
+            names.push(&place.1);
+            folder = place.0;
+        }
+        Some(Path::new("/").join(PathBuf::from_iter(names.into_iter().rev())))
+    }
+
     fn device_of(&self, folder: Number) -> Result<u64, Errno> {
         Ok(self.node(folder)?.device)
     }
@@ -314,7 +331,9 @@ impl Tree {
         match entry {
             Entry::Present(Attributes { may_change: true, .. })
             | Entry::Absent(Creation::ComesHome) => Ok(Fate::ComesHome),
-            Entry::OfWorker(Creation::Discarded) => Ok(Fate::Discarded),
+            Entry::OfWorker(Creation::Discarded) if self.config.facts.plan.discards_hidden() => {
+                Ok(Fate::Discarded)
+            }
             _ => Err(self.refuse(path)),
         }
     }

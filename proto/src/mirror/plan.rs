@@ -59,8 +59,20 @@ impl MirrorPlan {
     /// Returns true for a hidden entry of the home folder, and for all below one.
     #[must_use]
     pub fn is_hidden_at_home(&self, path: &Path) -> bool {
-        let inside = self.home.as_ref().and_then(|home| path.strip_prefix(home).ok());
-        inside.and_then(|inside| inside.iter().next()).is_some_and(is_hidden)
+        self.hidden_entry_above(path).is_some()
+    }
+
+    #[must_use]
+    pub fn hidden_entry_above<'a>(&self, path: &'a Path) -> Option<&'a Path> {
+        let entry = path.ancestors().find(|above| above.parent() == self.home.as_deref())?;
+        entry.file_name().is_some_and(is_hidden).then_some(entry)
+    }
+
+    /// Returns true if tasks may make hidden entries at home, which are then dropped as programs' caches. In the
+    /// folder in which they start, those could be results.
+    #[must_use]
+    pub fn discards_hidden(&self) -> bool {
+        self.home.as_ref() != Some(&self.folder)
     }
 }
 

@@ -8,6 +8,7 @@ use terminal::failure::Failure;
 
 use super::{EventLoop, OpenJob};
 use crate::items::tasks::Task;
+use crate::mirror::versions::has_outdated;
 use crate::resume::journal::neighbours::Neighbours;
 use crate::resume::journal::{History, Journals};
 use crate::resume::sharing::Sharing;
@@ -29,7 +30,7 @@ impl EventLoop<'_> {
             self.has_gap = self.flags.keep_order && (!self.site.is_local() || history.holds_any());
             self.site.mirror().into_iter().for_each(|it| it.grant_again(&journals.items()));
             self.marks = std::mem::take(&mut history.marks);
-            self.adopt(history)?;
+            self.adopt(history, journals)?;
             self.finish_jobs(workers)?;
             self.has_gap = false;
             history = journals.read()?;
@@ -42,7 +43,7 @@ impl EventLoop<'_> {
         Ok(history)
     }
 
-    fn adopt(&mut self, mut history: History) -> Result<(), Failure> {
+    fn adopt(&mut self, mut history: History, journals: &Journals) -> Result<(), Failure> {
         let cluster = self.site.cluster.clone();
         let client = cluster.client();
         for job in std::mem::take(&mut history.job_order) {
@@ -57,7 +58,11 @@ impl EventLoop<'_> {
             let has_mirror = options.mirror.is_some();
             let can_fetch =
                 options.sent_folder.is_none() && (!has_mirror || self.site.mirror().is_some());
-            if !can_fetch {
+            // The user decides about the results that a run has set aside.
+            let is_outdated = has_mirror
+                && !history.set_aside_jobs.contains(&job)
+                && journals.since_job(&history, job).any(|journal| has_outdated(&journal));
+            if !can_fetch || is_outdated {
                 _ = client.cancel(job);
             }
             let rows = client.tasks_of(&client.whole(job).or_fail()?).or_fail()?;
@@ -78,7 +83,7 @@ impl EventLoop<'_> {
                 }
                 self.follow(
                     job,
-                    OpenJob { has_mirror, is_adopted: true, ..OpenJob::default() },
+                    OpenJob { has_mirror, is_outdated, is_adopted: true, ..OpenJob::default() },
                     tasks,
                 );
             } else {

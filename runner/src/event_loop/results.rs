@@ -97,8 +97,9 @@ impl EventLoop<'_> {
             is_adopted,
             is_in_turn: self.site.takes_turns(),
         };
+        let counts = !open.is_outdated || self.marks.contains_key(&Mark::of(entry.job, entry.task));
         match outcome.state {
-            TaskState::Done if report.refused.is_empty() => {
+            TaskState::Done if report.refused.is_empty() && counts => {
                 let unwritten = self.bring_home(report, outputs, origin)?;
                 let entry = self.entries.get_mut(&position).expect("each task arrives once");
                 // In its turn, the task runs again.

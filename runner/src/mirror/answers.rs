@@ -14,14 +14,14 @@ use node::display::format_bytes;
 use node::private_keys::has_private_key;
 use parking_lot::{Mutex, RwLock};
 use proto::mirror::{
-    Answer, Answers, Attributes, Copied, Creation, Entry, Kind, Listing, PYTHON_CACHE, Question,
-    RawPath,
+    Answer, Answers, Attributes, Copied, Creation, Entry, Kind, Listing, Question, RawPath,
 };
 use rustix::fs::OFlags;
 
 use super::boundary::Reach;
 use super::entries::{attributes_of, failed};
 use super::grants::Grants;
+use super::versions::Versions;
 
 /// A file up to this size is read at once, and may be read ahead.
 const SMALL_BYTES: u64 = 256 << 10;
@@ -68,6 +68,9 @@ pub(super) enum Consent {
 pub(super) struct Record {
     /// The files that have left, other than items and those of installations.
     pub(super) sent: BTreeSet<PathBuf>,
+    pub(super) versions: Versions,
+    /// The hidden entries of the home for which tasks have got the worker's.
+    pub(super) hidden: BTreeSet<PathBuf>,
     /// The files that have stayed because they hold a private key.
     pub(super) keys: BTreeSet<PathBuf>,
     pub(super) has_copied: bool,
@@ -133,6 +136,9 @@ impl Answered {
             Question::Entry(path) => {
                 let grants = source.grants.read();
                 let entry = if grants.admits(path) { grants.entry(path) } else { Entry::Refused };
+                if entry == Entry::OfWorker(Creation::Discarded) && path.exists() {
+                    source.record.lock().hidden.insert(path.to_path_buf());
+                }
                 let mut answers = self.listings_around(&grants, path);
                 answers.insert(0, (question.clone(), Answer::Entry(entry)));
                 Ok(answers)
@@ -268,6 +274,7 @@ impl Answered {
         let mut record = source.record.lock();
         if !is_installed && !self.positions.contains_key(path) && record.sent.len() < SENT_PATHS {
             record.sent.insert(path.to_owned());
+            record.versions.add(path, &attributes).map_err(|it| cannot("record", path, it))?;
         }
         drop(record);
         if is_small {
@@ -360,13 +367,11 @@ fn entries_of_copy(grants: &Grants, consent: Consent) -> (Vec<Copied>, Vec<PathB
                 if let Some(Answer::Listing(Listing { entries, .. })) =
                     grants.listing(&path, usize::MAX)
                 {
-                    let names =
-                        entries.iter().filter(|(name, _)| name.0 != Path::new(PYTHON_CACHE));
-                    open.extend(names.map(|(name, _)| path.join(name)));
+                    open.extend(entries.iter().map(|(name, _)| path.join(name)));
                 }
             }
             Entry::Present(it) => byte_count += it.length,
-            Entry::OfWorker(_) => {}
+            Entry::OfWorker(_) | Entry::Absent(Creation::ComesHome) => {}
             Entry::Absent(_) => continue,
             Entry::Refused => {
                 // No task means the cluster's own folder.

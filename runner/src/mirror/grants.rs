@@ -203,7 +203,7 @@ impl Grants {
         if let readable @ [_, ..] = &Vec::from_iter(readable)[..] {
             text += &format!("; they may read {}", listed(readable.to_vec()));
         }
-        text + "; a file is sent when one opens it"
+        text
     }
 
     fn include(&mut self, typed: &Path) -> Result<(), Failure> {

@@ -28,3 +28,4 @@ pub(crate) mod session;
 pub(crate) mod transaction;
 mod trash;
 mod unsent_variables;
+pub(crate) mod versions;

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::{Client, ClientError, Code};
+use node::private_keys::is_key_folder;
 use node::text::{first_few, quoted};
 use parking_lot::{Mutex, RwLock};
 use proto::ids::JobId;
@@ -26,6 +27,7 @@ use super::server::Server;
 use super::transaction::{Transactions, folder_of_logs};
 use crate::items::tasks::Task;
 use crate::resume::journal::{Journal, Mark};
+use crate::tally::Hints;
 
 pub(crate) struct Mirror {
     client: Client,
@@ -75,6 +77,11 @@ impl Mirror {
             umask: client::umask() as u16,
             remedies: Remedies::default(),
         })
+    }
+
+    /// Names the run's journal, before any job is served.
+    pub(crate) fn begin(&mut self, journal: &Journal) {
+        self.source.record.lock().versions.journal = journal.path().to_owned();
     }
 
     /// Opens the items of tasks, or refuses these. The journal gets those that a later run must open again.
@@ -191,8 +198,8 @@ impl Mirror {
         }))
     }
 
-    /// Prints the notes of the run's end, and returns a hint for the tasks that have failed.
-    pub(crate) fn conclude(&self) -> Option<String> {
+    /// Prints the notes of the run's end, and returns what may help the tasks that have failed.
+    pub(crate) fn conclude(&self) -> Hints {
         let grants = self.source.grants.read();
         let record = self.source.record.lock();
         // A copy on the user's own machine has not left it.
@@ -218,7 +225,15 @@ impl Mirror {
         let unseen = record.has_copied.then(|| {
             "a worker without FUSE has only the files that --dry-run names; --include adds others".to_owned()
         });
-        self.remedies.hint(&grants.folder).or(copy).or(unseen)
+        let hidden = record.hidden.iter().filter(|path| !is_key_folder(path));
+        let hidden = Vec::from_iter(hidden.map(|path| typed_from(path, &grants.folder)));
+        let hidden = (!hidden.is_empty()).then(|| {
+            format!(
+                "tasks have looked for {}, and have not got yours; --include opens such a path",
+                first_few(hidden)
+            )
+        });
+        Hints { remedy: self.remedies.hint(&grants.folder), guess: copy.or(unseen).or(hidden) }
     }
 
     /// Returns the source of a task's version for `remuda get`, or else the task and the path.

@@ -27,6 +27,7 @@ use crate::resume::held::{Copies, HeldStreams};
 const JOURNALS: &str = "journals";
 const MARK_EXTENSION: &str = "writer";
 const ITEMS_EXTENSION: &str = "items";
+pub(crate) const VERSIONS_EXTENSION: &str = "versions";
 const CLAIMS_LOCK: &str = "claims.lock";
 
 const RECORD_BYTES: usize = 17;
@@ -185,6 +186,12 @@ impl Journals {
         lists
             .flat_map(|list| Vec::from_iter(list.split(|byte| *byte == 0).map(<[u8]>::to_vec)))
             .collect()
+    }
+
+    /// Returns the journal of the run that has submitted an open job, and the later ones.
+    pub(crate) fn since_job(&self, history: &History, job: JobId) -> impl Iterator<Item = PathBuf> {
+        let first = history.unclosed_jobs.get(&job).cloned();
+        self.paths().filter(move |path| first.as_ref().is_some_and(|first| path >= first))
     }
 
     /// Returns the journals, the oldest first.
@@ -414,7 +421,7 @@ fn is_copy(path: &Path) -> bool {
     !is_journal(path)
         && !is_mark(path)
         && !path.ends_with(CLAIMS_LOCK)
-        && path.extension().is_none_or(|it| it != ITEMS_EXTENSION)
+        && path.extension().is_none_or(|it| it != ITEMS_EXTENSION && it != VERSIONS_EXTENSION)
 }
 
 /// Returns true for the mark of a writer.

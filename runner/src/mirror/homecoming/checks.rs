@@ -68,17 +68,18 @@ impl Homecoming<'_> {
             {
                 return Err(conflict(path, CHANGED));
             }
+            if placement.has_output() && found.nlink() > 1 {
+                return Err(refused(
+                    path,
+                    "the task has not seen the change in its other hard links",
+                ));
+            }
             if placement.body == Body::Written {
                 self.check_other_writer(grants, path)?;
                 self.check_unused(path, &found)?;
                 // Otherwise the task has met the same protection, and has got past it.
                 if attributes.mode & 0o200 != 0 && access(&path.0, Access::WRITE_OK).is_err() {
                     return Err(refused(path, "you may not write it here"));
-                } else if found.nlink() > 1 {
-                    return Err(refused(
-                        path,
-                        "the task has not seen the change in its other hard links",
-                    ));
                 }
             }
         }

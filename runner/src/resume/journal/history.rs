@@ -22,6 +22,8 @@ pub(crate) struct History {
     pub(super) adopted_jobs: BTreeMap<JobId, Vec<Vec<Key>>>,
     /// The open ones with their journals, and also those whose items a fresh run has made undone.
     pub(super) unclosed_jobs: BTreeMap<JobId, PathBuf>,
+    /// Those of the open ones that have ended with changes which could not be written.
+    pub(crate) set_aside_jobs: BTreeSet<JobId>,
     /// The jobs of the ended runs, in the order of their items.
     pub(crate) job_order: Vec<JobId>,
     /// The jobs of the runs that still go on.
@@ -136,6 +138,7 @@ impl History {
                 }
                 kind::NUMBERED => _ = self.slot_count.get_or_insert(number as usize),
                 kind::WRITTEN => _ = self.marks.insert(Mark(number), is_trusted),
+                kind::SET_ASIDE => _ = self.set_aside_jobs.insert(JobId(number)),
                 kind::ALONG => along.push(key),
                 kind::COPIED if is_trusted => {
                     let other_keys = std::mem::take(&mut along);

@@ -193,11 +193,10 @@ fn no_task_sees_what_another_has_done_to_a_folder_of_a_copy() {
 }
 
 #[test]
-fn hard_links_stay_and_come_home_and_a_change_that_a_task_sees_in_only_one_is_an_error() {
-    prints(
-        "auto",
-        r#"echo 1 >a; ln a b; run 'echo 2 >>{}; ln {} c; echo 3 >d; ln d e' ::: a; xargs <b; stat -c %h c e | xargs
-        try 'echo 4 >{}' ::: a; xargs <a"#,
-        "1 2\n3 2\nfails\n1 2\n",
+fn hard_links_come_home_and_a_change_that_a_task_sees_in_only_one_is_an_error() {
+    prints_on_both_workers(
+        r#"echo 1 >a; run 'echo 2 >>{}; ln {} c; echo 3 >d; ln d e' ::: a; xargs <c; stat -c %h c e | xargs
+        try 'echo 4 >{}' ::: a; try 'echo 4 >>{}' ::: a; xargs <a"#,
+        "1 2\n2 2\nfails\nfails\n1 2\n",
     );
 }

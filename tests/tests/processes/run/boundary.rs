@@ -1,6 +1,6 @@
 //! Tests which files the tasks of a run on a cluster get, and which they are refused.
 
-use super::cluster::prints;
+use super::cluster::{prints, prints_on_both_workers};
 
 #[test]
 fn a_file_leaves_when_a_task_opens_it_and_a_private_one_is_named() {
@@ -55,10 +55,20 @@ fn keys_never_leave_and_a_task_goes_on_without_them_only_if_that_is_allowed() {
 fn the_hidden_entries_of_the_home_are_the_workers() {
     prints(
         "auto",
-        r#"cd ~; echo MARKtoken >.token; echo 1 >a
-        run -j1 'test ! -e ~/.token; test ! -e ~/.made && mkdir ~/.made && echo 2 >~/.made/b; cat ~/a .made/b; : {}' ::: 1 2 | xargs; ls -A | xargs; stored
+        r#"echo MARKtoken >~/.token
+        run -j1 'test ! -e ~/.token -a ! -e ~/.made && mkdir ~/.made && echo {} >~/.made/b; cat ~/.made/b' ::: 1 2 | xargs; ls -A ~; stored
+        run 'cat ~/.token {}' ::: /dev/null 2>&1 | grep -c '^hint.*\.token.*--include'
         run --include ~/.token 'cat ~/.token; :' ::: 1 2>&1"#,
-        "1 2 1 2\n.token a\n\nMARKtoken\n",
+        "1 2\n.token\n\n1\nMARKtoken\n",
+    );
+}
+
+#[test]
+fn no_file_of_the_user_vanishes_among_them() {
+    prints_on_both_workers(
+        r#"echo 1 | tee a >~/b; try 'mkdir ~/.old; mv {} ~/.old' ::: a; cat a
+        cd ~; try 'cp {} .copy' ::: b; try --include .copy 'cp {} .copy' ::: b; cat .copy"#,
+        "--include ../home/.old\n1\n--include .copy\nworks\n1\n",
     );
 }
 

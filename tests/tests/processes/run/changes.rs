@@ -131,3 +131,11 @@ fn a_write_beside_a_reader_of_a_large_file_reaches_no_other_slot() {
         "1 old\n120971520\n",
     );
 }
+
+#[test]
+fn a_folder_with_the_cache_of_python_can_be_moved_and_deleted() {
+    prints_on_both_workers(
+        r#"mkdir -p {a,b}/__pycache__; touch {a,b}/{m.py,__pycache__/m.pyc}; run 'mv a {}; rm -r b' ::: c; ls . c | grep -v __ | xargs"#,
+        ".: c c: m.py\n",
+    );
+}

@@ -267,3 +267,15 @@ fn a_command_that_reads_an_unsent_variable_does_not_run() {
         "10\nb a a b\nown\n$SUFFIX text\n1 inner\nset\nnone\n",
     );
 }
+
+#[test]
+fn a_killed_job_does_not_go_on_with_an_edited_script_or_beside_a_fresh_run() {
+    prints(
+        "auto",
+        r#"echo "echo old \$1 >>log; touch $TOP/marks/\$1; until test -e $TOP/marks/go; do sleep 0.05; done" >work
+        killed() { rm -f ../marks/* log; remuda run $WHERE sh work ::: a b c & await test -e ../marks/b; kill -9 $!; wait $! || :; }
+        killed; sed -i s/old/new/ work; touch ../marks/go; run --resume sh work ::: a b c; sort log | xargs
+        killed; echo : >work; run sh work ::: a b c; remuda jobs $(echo $WHERE | cut -d' ' -f1,2) | grep -c 'queued\|running' || :"#,
+        "new a new b new c\n0\n",
+    );
+}

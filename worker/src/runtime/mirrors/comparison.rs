@@ -47,6 +47,9 @@ pub(super) struct Comparison {
     /// The entries that must be made again, with all that they hold.
     pub(super) changed: Vec<PathBuf>,
     pub(super) has_hard_links: bool,
+    /// The inode and the time of each changed file, and of each removed one.
+    identities: BTreeMap<PathBuf, (u64, ModificationTime)>,
+    removed: Vec<(u64, ModificationTime)>,
 }
 
 impl Known {
@@ -91,6 +94,7 @@ impl Comparison {
     /// Compares sorted paths, and all below them.
     pub(super) fn of<'a>(
         baseline: &Baseline,
+        opened: &BTreeSet<PathBuf>,
         layout: &Layout,
         paths: impl IntoIterator<Item = &'a Path>,
     ) -> io::Result<Comparison> {
@@ -107,10 +111,47 @@ impl Comparison {
                 found.add(baseline, layout, (&path, is_in_new), &mut open)?;
             }
         }
+        found.drop_hidden(opened, layout);
+        found.join_hard_links();
         found.report.placements.sort_by(|one, other| one.path.cmp(&other.path));
         // What a folder holds goes before it.
         found.report.removals.sort_by(|one, other| other.path.cmp(&one.path));
         Ok(found)
+    }
+
+    /// Drops what the task has made among the hidden entries of the home, unless that loses a file of the user.
+    fn drop_hidden(&mut self, opened: &BTreeSet<PathBuf>, layout: &Layout) {
+        let plan = &layout.plan;
+        let is_opened = |path: &Path| path.ancestors().any(|above| opened.contains(above));
+        let is_dropped =
+            |it: &mut Placement| plan.is_hidden_at_home(&it.path) && !is_opened(&it.path);
+        let mut refused = BTreeSet::new();
+        for Placement { path, .. } in self.report.placements.extract_if(.., is_dropped) {
+            let is_moved = self.identities.get(&*path).is_some_and(|it| self.removed.contains(it));
+            if is_moved || !plan.discards_hidden() {
+                refused.extend(plan.hidden_entry_above(&path).map(RawPath::of));
+            }
+        }
+        if !refused.is_empty() {
+            self.report = Report { refused: refused.into_iter().collect(), ..Report::default() };
+        }
+    }
+
+    /// Gives each inode one placement with content, and each of those a file.
+    fn join_hard_links(&mut self) {
+        // The caller's own name comes first.
+        self.report.placements.sort_by_key(|placement| placement.original.is_none());
+        let mut first_names = BTreeMap::new();
+        for placement in &mut self.report.placements {
+            let Some((inode, _)) = self.identities.get(&*placement.path) else { continue };
+            let first = first_names.entry(inode).or_insert_with(|| placement.path.clone());
+            if *first != placement.path {
+                *placement = Placement::new(&placement.path, Body::HardLink(first.clone()));
+            }
+        }
+        let with_output = self.report.placements.iter().filter(|it| it.has_output());
+        let with_output = BTreeSet::from_iter(with_output.map(|it| &it.path));
+        self.files.retain(|(path, _)| with_output.contains(path));
     }
 
     fn add(
@@ -157,29 +198,23 @@ impl Comparison {
             return Ok(());
         }
         // The next task may use what Python has compiled.
-        if now == old || old.is_none() && path.iter().any(|name| name == PYTHON_CACHE) {
+        if now == old || now.is_some() && path.iter().any(|name| name == PYTHON_CACHE) {
             return Ok(());
         }
         self.changed.extend((!is_in_new).then(|| path.to_owned()));
-        let may_change = |it: &Known| it.attributes().is_some_and(|it| it.may_change);
-        if layout.plan.is_hidden_at_home(path)
-            && !path
-                .ancestors()
-                .filter_map(|above| baseline.get(above))
-                .take(1)
-                .any(|it| may_change(it) && layout.plan.is_hidden_at_home(&it.copied.path))
-        {
-            return Ok(());
-        }
         let is_same_file = |(old, now): &(State, State)| {
             [old.kind, now.kind] == [FileType::RegularFile; 2] && old.inode == now.inode
         };
         let same = old.zip(now).filter(is_same_file);
         if same.is_none() && known.is_some() {
             self.report.removals.extend(below_path().filter_map(|(_, known)| known.original()));
+            self.removed.extend(below_path().map(|(_, it)| (it.state.inode, it.state.modified)));
         }
         let Some(now) = now else { return Ok(()) };
         self.has_hard_links |= now.has_other_names;
+        if now.kind == FileType::RegularFile {
+            self.identities.insert(path.to_owned(), (now.inode, now.modified));
+        }
         let body = match now.kind {
             _ if same.is_some_and(|(old, _)| {
                 (old.length, old.modified) == (now.length, now.modified)

@@ -42,6 +42,8 @@ const NO_CONSENT: &str =
 pub(super) struct MirrorCopy {
     client: Arc<Client>,
     baseline: Baseline,
+    /// The hidden paths at home that tasks may change or make.
+    opened: BTreeSet<PathBuf>,
     /// `None` if the kernel's limits leave no room. Then all is compared after each task.
     inotify: Option<OwnedFd>,
     watched: HashMap<i32, PathBuf>,
@@ -66,9 +68,18 @@ impl MirrorCopy {
         entries.extend(hidden_entries_of_worker(layout));
         let is_plain = |it: &Copied| it.path.components().all(|part| part != Component::ParentDir);
         entries.retain(|it| it.path.is_absolute() && it.path.parent().is_some() && is_plain(it));
+        let is_opened = |it: &&Copied| match &it.entry {
+            Entry::Present(Attributes { may_change: true, .. }) | Entry::Absent(_) => {
+                layout.plan.is_hidden_at_home(&it.path)
+            }
+            _ => false,
+        };
+        let opened = entries.iter().filter(is_opened).map(|it| it.path.to_path_buf()).collect();
+        entries.retain(|it| !matches!(it.entry, Entry::Absent(_)));
         let mut copy = MirrorCopy {
             client,
             baseline: BTreeMap::new(),
+            opened,
             inotify: inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok(),
             watched: HashMap::new(),
             changed: None,
@@ -86,11 +97,15 @@ impl MirrorCopy {
         layout: &Layout,
     ) -> io::Result<(Report, Vec<(RawPath, PathBuf)>)> {
         let (touched, mut changed) = self.take_events();
-        let mut found =
-            Comparison::of(&self.baseline, layout, touched.iter().map(PathBuf::as_path))?;
+        let mut found = Comparison::of(
+            &self.baseline,
+            &self.opened,
+            layout,
+            touched.iter().map(PathBuf::as_path),
+        )?;
         // A change through another name of a file has no event at this one.
         if found.has_hard_links {
-            found = Comparison::of(&self.baseline, layout, [Path::new("/")])?;
+            found = Comparison::of(&self.baseline, &self.opened, layout, [Path::new("/")])?;
         }
         // A touched folder may have another access list, or be a new one without a watch.
         changed.extend(found.changed);
