@@ -2,7 +2,7 @@
 //!
 //! Beside what was asked for, only the files of installations and the next items are stored.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::unix::fs::OpenOptionsExt;
@@ -18,23 +18,24 @@ use proto::mirror::{
 };
 use rustix::fs::OFlags;
 
+use super::ahead::{files_like, is_small, listings_below, ways_from};
 use super::boundary::Reach;
 use super::entries::{attributes_of, failed};
 use super::grants::Grants;
 use super::versions::Versions;
 
-/// A file up to this size is read at once, and may be read ahead.
-const SMALL_BYTES: u64 = 256 << 10;
+/// A file up to this size is read at once.
+const READ_BYTES: u64 = 16 << 20;
 
-/// The most files that are stored together.
-const BATCH_FILES: usize = 128;
+/// So much is stored together.
+const BATCH_BYTES: u64 = 32 << 20;
+
+/// The number of small items that follow one.
+const NEXT_ITEMS: usize = 64;
 
 /// After so many questions about the names in one folder, it is listed, if it has at most that many for each.
 const LISTED_AFTER: usize = 8;
 const ENTRIES_PER_QUESTION: usize = 128;
-
-/// The most names of an installation that are sent ahead at once.
-const INSTALLED_ENTRIES: usize = 2_000;
 
 /// The largest copy that needs no `--copy` on the user's own machine.
 const COPY_BYTES: u64 = 1 << 30;
@@ -140,17 +141,21 @@ impl Answered {
                     source.record.lock().hidden.insert(path.to_path_buf());
                 }
                 let mut answers = self.listings_around(&grants, path);
+                answers.extend(ways_from(&grants, path));
                 answers.insert(0, (question.clone(), Answer::Entry(entry)));
                 Ok(answers)
             }
             Question::Listing(folder) => {
                 let grants = source.grants.read();
                 let answer = grants.listing(folder, usize::MAX).unwrap_or(Answer::Refused);
-                let ahead = self.installed_listings(&grants, folder);
+                let ahead = listings_below(&grants, folder);
                 Ok([(question.clone(), answer)].into_iter().chain(ahead).collect())
             }
             Question::Content(path) => {
-                let mut paths = self.files_after(&source.grants.read(), path);
+                let (mut paths, listings) = match self.positions.get(&**path) {
+                    Some(position) => (self.items_after(*position), Vec::new()),
+                    None => files_like(&source.grants.read(), path),
+                };
                 paths.insert(0, path.to_path_buf());
                 let answers = self.contents(source, &paths)?;
                 let mut answers = Vec::from_iter(
@@ -159,6 +164,7 @@ impl Answered {
                 answers.retain(|(asked, answer)| {
                     asked == question || matches!(answer, Answer::Content(..))
                 });
+                answers.extend(listings);
                 Ok(answers)
             }
             Question::Copy => Ok(vec![(Question::Copy, self.copy(source)?)]),
@@ -168,7 +174,7 @@ impl Answered {
     fn listings_around(&self, grants: &Grants, path: &Path) -> Answers {
         let Some(folder) = path.parent() else { return Vec::new() };
         if grants.boundary.is_installed(folder) {
-            return self.installed_listings(grants, folder);
+            return listings_below(grants, folder);
         }
         let mut state = self.state.lock();
         let count = state.question_counts.entry(folder.to_owned()).or_default();
@@ -181,53 +187,29 @@ impl Answered {
         Vec::from_iter(listing.map(|answer| (Question::Listing(RawPath::of(folder)), answer)))
     }
 
-    /// Returns the listings of a folder of an installation and of those below it, the upper ones first.
-    fn installed_listings(&self, grants: &Grants, folder: &Path) -> Answers {
-        let mut answers = Vec::new();
-        let mut open =
-            VecDeque::from_iter(grants.boundary.is_installed(folder).then(|| folder.to_owned()));
-        let mut room = INSTALLED_ENTRIES;
-        while let Some(folder) = open.pop_front() {
-            let Some(Answer::Listing(listing)) = grants.listing(&folder, room) else { break };
-            room = room.saturating_sub(listing.entries.len() + 1);
-            let is_folder =
-                |entry: &Entry| matches!(entry, Entry::Present(it) if it.kind == Kind::Folder);
-            let inner = listing.entries.iter().filter(|(_, entry)| is_folder(entry));
-            open.extend(inner.map(|(name, _)| folder.join(name)));
-            answers.push((Question::Listing(RawPath(folder)), Answer::Listing(listing)));
-        }
-        answers
-    }
-
-    /// Returns the small files that will probably be opened after this one.
-    fn files_after(&self, grants: &Grants, path: &Path) -> Vec<PathBuf> {
-        let is_small = |path: &PathBuf| {
-            path.metadata().is_ok_and(|it| it.is_file() && it.len() <= SMALL_BYTES)
-        };
-        let mut paths = Vec::new();
-        if let Some(position) = self.positions.get(path) {
-            paths.extend(self.items[position + 1..].iter().take(BATCH_FILES / 2).cloned());
-        } else if let Some(folder) = path.parent().filter(|it| grants.boundary.is_installed(it))
-            && path.extension().is_some()
-            && grants.admits(path)
-        {
-            let beside =
-                std::fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path());
-            let alike =
-                beside.filter(|other| other.extension() == path.extension() && other != path);
-            paths.extend(alike.take(BATCH_FILES));
-        }
-        paths.retain(is_small);
-        paths
+    fn items_after(&self, position: usize) -> Vec<PathBuf> {
+        let next = self.items[position + 1..].iter().take(NEXT_ITEMS);
+        next.filter(|it| is_small(it)).cloned().collect()
     }
 
     /// Stores files, and returns the answer for each.
     fn contents(&self, source: &Source, paths: &[PathBuf]) -> Result<Vec<Answer>, ClientError> {
         let mut answers = Vec::with_capacity(paths.len());
-        for batch in paths.chunks(BATCH_FILES) {
-            let begun: Result<Vec<_>, _> =
-                batch.iter().map(|path| self.begin(source, path)).collect();
-            for (path, storing) in batch.iter().zip(begun?) {
+        while answers.len() < paths.len() {
+            let mut batch = Vec::new();
+            let mut byte_count = 0;
+            for path in &paths[answers.len()..] {
+                let storing = self.begin(source, path)?;
+                if let Storing::Begun(Answer::Content(attributes, _), _) = &storing {
+                    // Each put takes some memory of its own.
+                    byte_count += attributes.length.max(4_096);
+                }
+                batch.push((path, storing));
+                if byte_count >= BATCH_BYTES {
+                    break;
+                }
+            }
+            for (path, storing) in batch {
                 answers.push(match storing {
                     Storing::Over(answer) => answer,
                     Storing::Begun(answer, wait) => {
@@ -252,7 +234,7 @@ impl Answered {
             Err(error) => return Ok(Storing::Over(failed(&error))),
         };
         let mut bytes = Vec::new();
-        let is_small = attributes.length <= SMALL_BYTES;
+        let is_small = attributes.length <= READ_BYTES;
         if is_small {
             (&file).take(attributes.length).read_to_end(&mut bytes).map_err(unreadable)?;
             attributes.length = bytes.len() as u64;

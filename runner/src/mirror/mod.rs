@@ -4,6 +4,7 @@
 //! and flags. The `server` gives workers the `answers`, and `homecoming` applies a task's report as a `transaction`.
 //! `session` joins them for one run. The rest reads the command, which can only stop a run.
 
+mod ahead;
 mod allowed_gaps;
 mod answers;
 mod boundary;

@@ -16,6 +16,18 @@ fn a_file_leaves_when_a_task_opens_it_and_a_private_one_is_named() {
 }
 
 #[test]
+fn a_file_of_an_installation_brings_the_like_ones_of_its_package() {
+    prints(
+        "auto",
+        r#"mkdir -p ../tool/{bin,lib/{one/inner,other}} own; cd ../tool/lib
+        echo MARKasked >one/a.x; echo MARKlike >one/inner/b.x; echo MARKunlike >one/c.y; echo MARKother >other/d.x
+        ln -s $TOP/project/own one/link; cd - >/dev/null; touch own/a.x; echo MARKown >own/b.x
+        PATH=$TOP/tool/bin:$PATH run 'cat ../tool/lib/one/a.x own/a.x; :' ::: 1; stored"#,
+        "MARKasked\nMARKasked MARKlike\n",
+    );
+}
+
+#[test]
 fn the_project_is_the_work_tree_and_an_item_brings_the_files_beside_it() {
     prints(
         "auto",
