@@ -7,11 +7,12 @@ use std::ffi::CString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, IoSliceMut};
 use std::mem::MaybeUninit;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::mount::{MountFlags, UnmountFlags};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 
@@ -133,11 +134,29 @@ pub(crate) fn mounted_at(at: &Path) -> Option<Mounted> {
     mounts::at(&list().ok()?, at).cloned()
 }
 
-/// Returns true if each canonical path has the mount with its device.
+/// Tells one mount from others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Identity {
+    device: (u32, u32),
+    /// It is 0 before Linux 5.8.
+    mount_id: u64,
+}
+
+impl Identity {
+    /// Asks no FUSE process, and is much quicker than the table of mounts, which each task would read thrice.
+    pub(crate) fn of(folder: impl AsFd, path: &Path) -> io::Result<Identity> {
+        let flags = AtFlags::EMPTY_PATH | AtFlags::SYMLINK_NOFOLLOW | AtFlags::STATX_DONT_SYNC;
+        let found = statx(folder, path, flags, StatxFlags::MNT_ID)?;
+        Ok(Identity {
+            device: (found.stx_dev_major, found.stx_dev_minor),
+            mount_id: found.stx_mnt_id,
+        })
+    }
+}
+
+/// Returns true if each path has the mount with its device.
 pub(crate) fn are_mounted(all: impl IntoIterator<Item = (PathBuf, (u32, u32))>) -> bool {
-    let table = list().unwrap_or_default();
-    all.into_iter()
-        .all(|(at, device)| mounts::at(&table, &at).is_some_and(|it| it.device == device))
+    all.into_iter().all(|(at, device)| Identity::of(CWD, &at).is_ok_and(|it| it.device == device))
 }
 
 /// Returns true if `path` is a FUSE mount whose process is gone.
@@ -313,9 +332,13 @@ pub(crate) fn unmount(at: &Path) -> Result<(), MountingError> {
 
 /// Unmounts `at` if the mount there still has the number `device`.
 pub(crate) fn unmount_own(at: &Path, device: (u32, u32)) {
-    if mounted_at(at).is_some_and(|mounted| mounted.device == device)
-        && let Err(error) = unmount(at)
-    {
+    if mounted_at(at).is_some_and(|mounted| mounted.device == device) {
+        unmount_or_warn(at);
+    }
+}
+
+pub(crate) fn unmount_or_warn(at: &Path) {
+    if let Err(error) = unmount(at) {
         tracing::warn!(at = %at.display(), error = %error, "a mount stays behind");
     }
 }

@@ -15,7 +15,7 @@ use rustix::mount::{
     fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, move_mount, open_tree,
 };
 
-use crate::mounting;
+use crate::mounting::{self, Identity};
 
 /// The kernel's name for the file system type.
 const KIND: &str = "overlay";
@@ -24,7 +24,7 @@ const KIND: &str = "overlay";
 #[derive(Debug)]
 pub struct Overlay {
     at: PathBuf,
-    device: (u32, u32),
+    identity: Identity,
 }
 
 impl Overlay {
@@ -72,16 +72,17 @@ impl Overlay {
     }
 
     fn attach(tree: &OwnedFd, at: &Path) -> io::Result<Overlay> {
-        let device = rustix::fs::fstat(tree)?.st_dev;
-        let device = (rustix::fs::major(device), rustix::fs::minor(device));
+        let identity = Identity::of(tree, Path::new(""))?;
         move_mount(tree.as_fd(), "", CWD, at, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
-        Ok(Overlay { at: at.to_owned(), device })
+        Ok(Overlay { at: at.to_owned(), identity })
     }
 }
 
 impl Drop for Overlay {
     fn drop(&mut self) {
-        mounting::unmount_own(&self.at, self.device);
+        if Identity::of(CWD, &self.at).is_ok_and(|found| found == self.identity) {
+            mounting::unmount_or_warn(&self.at);
+        }
     }
 }
 
