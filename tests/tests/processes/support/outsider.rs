@@ -12,8 +12,8 @@ use proto::ids::NodeId;
 use proto::layout::{GenericMessage, Layout};
 use proto::messages::file::{BlockContent, BlockGet};
 use proto::messages::running::FilesPull;
-use proto::messages::session::{Hello, Ping, Pong};
-use proto::record::{Message, Record, Records, encode};
+use proto::messages::session::{Hello, Ping};
+use proto::record::{Message, Records, encode};
 use proto::status::{KeyRole, Role};
 use proto::time::Duration;
 use proto::wire::{Field, FieldKind, WireUuid};
@@ -124,18 +124,20 @@ impl Outsider {
                 continue;
             }
             for window in records.chunks(WINDOW) {
+                let mut awaited = BTreeSet::new();
                 for record in window.iter().cloned().chain([encode(&Ping::default(), &[])]) {
                     self.request += 1;
+                    // A block comes from another thread than the pong, and may come much later.
+                    if [Ping::TYPE, BlockGet::TYPE].contains(&record[0]) {
+                        awaited.insert(self.request);
+                    }
                     connection.send(record, self.request);
                 }
-                let is_last = |it: Record<'_>| {
-                    it.message_type() == Pong::TYPE && it.request_id().0 == self.request
-                };
-                loop {
-                    let frame = connection.receive_within(LONG).expect("a node answers a ping");
+                while !awaited.is_empty() {
+                    let frame = connection.receive_within(LONG).expect("a node answers");
                     self.findings.read(&frame);
-                    if Records::of(&frame).flatten().any(is_last) {
-                        break;
+                    for record in Records::of(&frame).flatten() {
+                        awaited.remove(&record.request_id().0);
                     }
                 }
             }
