@@ -69,7 +69,10 @@ def test_a_workdir_names_the_hidden_entries_that_stay_here(client, tmp_path):
     with pytest.warns(remuda.RemudaWarning, match=r"\.env"):
         assert sorted(copied.submit(os.listdir).result()) == [".config", "a"]
     with pytest.warns(remuda.RemudaWarning, match=r"\.env"):
-        copied.submit_command(["sh", "-c", "test -e .config && test ! -e .env"]).result()
+        job = copied.submit_command(["cat", ".config", ".env"])
+    with pytest.raises(remuda.CallFailed):
+        job.result()
+    assert b".env" in job.output(0).stderr
 
 
 def test_each_call_has_its_own_copy_of_the_workdir(client, here):

@@ -95,6 +95,7 @@ const PACKAGES: &[&str] = &[
     "node",
     "proto",
     "python/tests",
+    "runner",
     "storage",
     "tests",
     "worker",

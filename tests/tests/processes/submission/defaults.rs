@@ -123,7 +123,7 @@ fn forgetting_all_spares_what_a_run_still_needs() {
     cluster("auto").prints(
         r#"export REMUDA_CLUSTER=$PWD/.remuda; top=$PWD; mkdir p; cd p; echo mine >out
         mkdir ../marks; line="echo {} | tee out >>$top/marks/log; until test -e $top/marks/go; do sleep 0.05; done"
-        remuda run --allow-missing ../marks "$line" ::: a & until test -e ../marks/log; do sleep 0.05; done
+        remuda run --allow-missing ../marks "$line" ::: a & until test -s ../marks/log; do sleep 0.05; done
         echo edited >out; touch ../marks/go; wait $! || rm out
         remuda forget --all | wc -l; remuda run --resume "$line" ::: a; cat out ../marks/log
         remuda wait last; remuda forget --all | wc -l"#,
