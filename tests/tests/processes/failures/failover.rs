@@ -243,12 +243,13 @@ fn killing_the_whole_cluster_loses_nothing_that_was_acknowledged() {
         let before = ended(&cluster, &job);
         pids.iter().copied().for_each(kill);
         for pid in pids {
-            // A process releases its resources, including the folder's lock, only once it has
-            // exited.
+            // A process releases the folder's lock with its last thread, and the first one may be a zombie before.
             let stat = std::path::PathBuf::from(format!("/proc/{pid}/stat"));
             until("the end of a killed process", LONG, || {
                 let stat = std::fs::read_to_string(&stat).unwrap_or_default();
-                (stat.is_empty() || stat.contains(") Z ")).then_some(())
+                let threads =
+                    std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
+                (stat.is_empty() || stat.contains(") Z ") && threads <= 1).then_some(())
             });
         }
         // No request is made between reading the count and the kill.
