@@ -616,7 +616,7 @@ fn refused(error: &RemoteError, what: &str, which: &str) -> Refusal {
     }
 }
 
-fn system_time(modified: ModificationTime) -> SystemTime {
+pub(crate) fn system_time(modified: ModificationTime) -> SystemTime {
     let seconds = Duration::from_secs(modified.seconds.unsigned_abs());
     let whole = if modified.seconds < 0 {
         UNIX_EPOCH.checked_sub(seconds)

@@ -296,7 +296,8 @@ impl Filesystem for Connection {
             Err(error) => return reply.error(error),
         };
         let opening = (attributes.ino.0, OpenFlags(flags));
-        let (handle, flags) = (FileHandle(0), FopenFlags::empty());
+        let handle = FileHandle(0);
+        let flags = FopenFlags::empty();
         match self.backing(&mut tree, opening, |file| reply.open_backing(file)) {
             Some(backing) => {
                 reply.created_passthrough(

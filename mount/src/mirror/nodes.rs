@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use fuser::{BackingId, FileAttr, FileType, INodeNo};
 use node::clock::time_of_day;
@@ -14,6 +14,7 @@ use proto::mirror::{Attributes, Kind, Original};
 use proto::tree::ModificationTime;
 
 use crate::logic::tree::FileOwner;
+use crate::view::system_time;
 
 /// It is never used again.
 pub(super) type Number = u64;
@@ -211,15 +212,4 @@ pub(super) fn time_from(time: SystemTime) -> ModificationTime {
         seconds: nanoseconds.div_euclid(SECOND_NS) as i64,
         nanoseconds: nanoseconds.rem_euclid(SECOND_NS) as u32,
     }
-}
-
-fn system_time(time: ModificationTime) -> SystemTime {
-    let seconds = Duration::from_secs(time.seconds.unsigned_abs());
-    let whole = if time.seconds < 0 {
-        UNIX_EPOCH.checked_sub(seconds)
-    } else {
-        UNIX_EPOCH.checked_add(seconds)
-    };
-    let fraction = Duration::from_nanos(time.nanoseconds.into());
-    whole.and_then(|whole| whole.checked_add(fraction)).unwrap_or(UNIX_EPOCH)
 }

@@ -166,8 +166,12 @@ impl Transactions {
     /// Records the mode and the time of an entry, which may then be changed.
     pub(super) fn remember(&mut self, path: &Path) -> io::Result<()> {
         let found = path.symlink_metadata()?;
-        let (inode, mode, modified) = (found.ino(), found.mode(), time_of(&found));
-        self.add(Step::Attributes { path: RawPath::of(path), inode, mode, modified })
+        self.add(Step::Attributes {
+            path: RawPath::of(path),
+            inode: found.ino(),
+            mode: found.mode(),
+            modified: time_of(&found),
+        })
     }
 
     /// Gives the folders that were opened their modes again.
