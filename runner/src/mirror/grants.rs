@@ -39,7 +39,7 @@ pub(crate) struct Grants {
     pub(super) included: Vec<PathBuf>,
     /// Each has its target, if it is a link.
     covers: BTreeMap<PathBuf, Option<PathBuf>>,
-    /// The files and links that tasks of this run have put in place, each with its task.
+    /// The files and links that tasks of this run have put in place or relied on, each with its task.
     pub(super) placed: HashMap<PathBuf, (JobId, u64)>,
     plan: MirrorPlan,
 }

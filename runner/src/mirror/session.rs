@@ -175,9 +175,12 @@ impl Mirror {
                     grants.boundary.trees.insert(tree);
                 }
             }
-            for placement in report.placements.iter().filter(|it| {
-                it.is_moved || !matches!(it.body, Body::Kept | Body::Consulted | Body::NewFolder)
-            }) {
+            // A consulted file counts too: the log that has come beside it fits no other version.
+            for placement in report
+                .placements
+                .iter()
+                .filter(|it| it.is_moved || !matches!(it.body, Body::Kept | Body::NewFolder))
+            {
                 grants.placed.insert(placement.path.to_path_buf(), (origin.job, origin.task));
             }
         }

@@ -109,6 +109,17 @@ it.close() if sys.argv[1] == "close" else os._exit(0)' >sql
 }
 
 #[test]
+fn a_file_is_not_replaced_beside_the_log_of_another_task() {
+    prints(
+        "auto",
+        r#"echo old >db; upon() { echo "until test -e $TOP/marks/$1; do sleep 0.05; done"; }
+        run ::: "$(upon written); : <>db; echo 1 >db-wal" "echo new >db; touch $TOP/marks/written; $(upon go)" 2>../said &
+        timeout 60 sh -c 'until test -e db-wal; do sleep 0.05; done'; touch $TOP/marks/go; wait $! || echo failed; cat db"#,
+        "failed\nold\n",
+    );
+}
+
+#[test]
 fn git_commits_and_packs_as_in_a_loop() {
     prints_on_both_workers(
         r#"git init -q r; echo 1 >r/a; export GIT_AUTHOR_NAME=a GIT_AUTHOR_EMAIL=a@b GIT_COMMITTER_NAME=a GIT_COMMITTER_EMAIL=a@b
