@@ -103,7 +103,9 @@ pub use crate::background::lock::{Lock, LockMode};
 pub use crate::command::{Command, Input};
 pub use crate::error::{Error, ErrorKind, Result};
 pub use crate::fetch::Layout;
-pub use crate::flows::{FlowFile, FlowRow, FlowStatus, PlannedStep, StepStatus};
+pub use crate::flows::{
+    FileOrigin, FlowFile, FlowRow, FlowStatus, FlowTask, PlannedStep, StepStatus,
+};
 pub use crate::options::{Limits, Settings};
 pub use crate::requests::source::Source;
 pub use crate::requests::transaction::Transaction;

@@ -258,6 +258,9 @@ pub(crate) struct Tasks {
     /// List only failed tasks; same as --state failed
     #[arg(long, conflicts_with_all = ["state", "running"])]
     pub(crate) failed: bool,
+    /// Look at the last run of this flow, also a local one; STEP then names a job, and STEP/SAMPLE a task
+    #[arg(long, value_name = "FLOW")]
+    pub(crate) file: Option<std::path::PathBuf>,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
 }

@@ -41,6 +41,7 @@ mod files;
 mod jobs;
 pub mod logic;
 mod notes;
+pub mod reads;
 mod results;
 mod reuse;
 
@@ -111,9 +112,9 @@ pub use crate::results::sections::{JobSection, Sections};
 pub use crate::results::step_results::{OutputMatch, StepResult};
 pub use crate::reuse::checkpoint_version;
 pub use crate::reuse::is_fresh_run;
-pub use crate::reuse::{Defect, ResultCheck, ReusePlan, ReuseUnit, Series, SeriesEntry};
+pub use crate::reuse::{Defect, ResultCheck, Reuse, ReusePlan, ReuseUnit, Series, SeriesEntry};
 pub use crate::reuse::{EarlierCalls, EarlierJobs, ReuseBy, ReusedCalls};
 pub use crate::reuse::{
     EarlierState, EarlierTask, EarlierTasks, NewTask, PreparedStep, StepDecision, StepJob,
-    StepTask, StepTerms,
+    StepTask, StepTerms, place_of_task,
 };

@@ -31,9 +31,10 @@ pub use self::fresh_runs::is_fresh_run;
 pub use self::identity::{Series, checkpoint_version};
 pub use self::plan::{EarlierJobs, ReuseBy, ReusePlan};
 pub use self::search::SeriesEntry;
-pub use self::sending::ReuseUnit;
+pub use self::sending::{Reuse, ReuseUnit};
 pub use self::step_jobs::{PreparedStep, StepJob};
 pub use self::steps::{
     EarlierState, EarlierTask, EarlierTasks, NewTask, StepDecision, StepTask, StepTerms,
+    place_of_task,
 };
 pub use self::usable::{Defect, ResultCheck};

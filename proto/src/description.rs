@@ -26,7 +26,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::calls::{Calls, PYTHON, RESULT_OUTPUT};
 pub use self::carried::{
-    DEFAULT_UMASK, GENERATION_VARIABLE, PROGRAM_VARIABLE, SCRIPTS_VARIABLE, UMASK_VARIABLE,
+    DEFAULT_UMASK, GENERATION_VARIABLE, OBSERVE_VARIABLE, PROGRAM_VARIABLE, SCRIPTS_VARIABLE,
+    UMASK_VARIABLE,
 };
 pub use self::files::NamedFile;
 pub use self::labels::Labels;

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{FileId, JobId};
+use crate::mirror::RawPath;
 use crate::tree::ModificationTime;
 
 /// The input that keeps a step's plan and files from garbage collection. Tasks do not see it.
@@ -32,13 +33,23 @@ pub struct StepPlan {
     pub tasks: Vec<Vec<u8>>,
 }
 
-/// Makes the `PATH` of a task lead to the project's scripts that it has got, and to no others. Reuse would not
-/// compare those.
+/// What follows a [`StepPlan`] in its file. Since format 6.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ProjectPlan {
+    /// The visible paths of the project that the step does not get. A task that misses one fails.
+    pub withheld: BTreeSet<RawPath>,
+    /// Those folders among them whose entries are not listed there.
+    pub unlisted: BTreeSet<RawPath>,
+    /// The included script that runs in place of the job's copy of it, so that it finds those beside it.
+    pub program: Option<RawPath>,
+}
+
+/// Makes the `PATH` of a task lead to the project's scripts that it has got.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SearchPath {
     /// Folders of the task's working folder.
     pub added: Vec<Vec<u8>>,
-    /// Entries of the user's `PATH`, which the tasks of a local run inherit.
+    /// In format 5: entries of the user's `PATH`, which the tasks of a local run inherit.
     pub removed: Vec<Vec<u8>>,
 }
 
@@ -84,7 +95,7 @@ pub enum InputKind {
 pub struct TaskPlan {
     /// Its row, for people.
     pub title: String,
-    /// The columns and variables that reach it.
+    /// The columns and variables that reach it. See [`list_value`].
     pub values: BTreeMap<String, String>,
     /// Set if it has the columns of a file that is known only at run time.
     pub piece: Option<u32>,
@@ -215,6 +226,21 @@ impl Report {
     }
 }
 
+/// Returns the value of a variable that gives a word for each member. No other value has a NUL.
+#[must_use]
+pub fn list_value(members: &[String]) -> String {
+    format!("\0{}", String::from_iter(members.iter().flat_map(|member| [member, "\0"])))
+}
+
+/// Returns the words that a value gives.
+#[must_use]
+pub fn words_of_value(value: &str) -> Vec<&str> {
+    match value.strip_prefix('\0') {
+        Some(members) => members.split_terminator('\0').collect(),
+        None => vec![value],
+    }
+}
+
 /// Returns the paths that an index of this file may have, such as `a.bam.bai` and `a.bai`.
 #[must_use]
 pub fn index_paths(path: &[u8]) -> Vec<Vec<u8>> {
@@ -234,4 +260,13 @@ pub fn encode(value: &impl Serialize) -> Vec<u8> {
 #[must_use]
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     postcard::from_bytes(bytes).ok()
+}
+
+/// Decodes a value, and the one that a later format has put behind it.
+#[must_use]
+pub fn decode_with_tail<T: DeserializeOwned, Tail: DeserializeOwned>(
+    bytes: &[u8],
+) -> Option<(T, Option<Tail>)> {
+    let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
+    Some((value, if rest.is_empty() { None } else { Some(decode(rest)?) }))
 }

@@ -26,6 +26,7 @@ pub mod messages;
 pub mod mirror;
 pub mod name;
 pub mod proof;
+pub mod reads;
 pub mod record;
 pub mod register;
 pub mod ring;

@@ -169,6 +169,13 @@ impl Output {
         self.mode == NOTICES_MODE && self.name == NOTICES_OUTPUT
     }
 
+    /// Returns true for one of the [`TRACE_OUTPUTS`](crate::reads::TRACE_OUTPUTS).
+    #[must_use]
+    pub fn is_trace(&self) -> bool {
+        self.mode == NOTICES_MODE
+            && crate::reads::TRACE_OUTPUTS.iter().any(|name| self.name == name.as_bytes())
+    }
+
     /// Returns the number of bytes that the output takes in a segment.
     #[must_use]
     pub fn packed_bytes(&self) -> usize {

@@ -30,6 +30,9 @@ fn check(path: &Path, flags: &FlowArgs, limits: &Limits) -> Result<CheckedFlow, 
     for text in &flags.fresh {
         file.fresh(text);
     }
+    flags.vars.iter().fold(&mut file, FlowFile::vars);
+    flags.accept.iter().fold(&mut file, FlowFile::accept);
+    flags.until.iter().fold(&mut file, FlowFile::until);
     Ok(CheckedFlow::of(file.limits(limits))?)
 }
 
@@ -44,6 +47,9 @@ fn print_plan(flow: &CheckedFlow, cluster: &Cluster, as_json: bool) -> Result<()
 /// Runs `remuda submit --file` for a flow.
 pub fn submit(path: &Path, limits: &Limits, flags: &Submit) -> Result<(), Failure> {
     let flow = check(path, &flags.flow, limits)?;
+    if flags.flow.graph {
+        return output::print(&flow.dot());
+    }
     let cluster = connect::cluster(&flags.listing.cluster_args)?;
     if flags.dry_run {
         return print_plan(&flow, &cluster, flags.listing.json);
@@ -70,6 +76,9 @@ pub(crate) fn run(path: &Path, flags: &Run) -> Result<(), Failure> {
         (Some(_), None) => {}
     }
     let flow = check(path, &flags.flow, &limits)?;
+    if flags.flow.graph {
+        return output::print(&flow.dot());
+    }
     let servers = named
         .is_none()
         .then(|| Servers::join_for_flows(flow.project.local_cluster()))

@@ -26,6 +26,10 @@ pub fn run(flags: &Run) -> Result<(), Failure> {
     if let Some(path) = &flags.file {
         return flow::run(path, flags);
     }
+    if !flags.flow.accept.is_empty() {
+        return Err(Failure::usage("--accept is for a flow")
+            .hint("to skip the items that are done, use --resume"));
+    }
     let folder = std::env::current_dir().context(|| "find the current folder".into())?;
     let typed = sources::command_of(flags);
     let mut sources = Sources::of(flags)?;

@@ -189,9 +189,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     context.people = people;
     context.allow_transfers(worker.machine_credentials, worker.transfer_timeout_s);
     if worker.inherit_env {
-        let is_own = |name: &[u8]| name.starts_with(b"REMUDA_") || name.starts_with(b"_REMUDA_");
-        context.inherited =
-            std::env::vars_os().filter(|(name, _)| !is_own(name.as_encoded_bytes())).collect();
+        context.inherit_variables();
     }
     let running = context.running.clone();
     let inputs = context.inputs.clone();

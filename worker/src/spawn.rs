@@ -3,7 +3,7 @@
 //! [`Spawner`] is the worker's side and keeps one helper per running process. A helper is the
 //! worker's own program, started again with [`ENTRY`] to run [`helper_main`]. The two exchange the
 //! records of `wire.rs`. Helpers, and therefore tasks, may run as a separate [`TaskUser`].
-//! `root.rs` puts a helper into an image.
+//! `root.rs` puts a helper into an image, and `observer.rs` lets it see what a task reads.
 //! `processes.rs` finds the processes that an earlier incarnation left running.
 //!
 //! See `docs/internals/decisions/tasks/spawn-helper.md` for the reasons.
@@ -15,6 +15,7 @@ mod helpers;
 mod home;
 pub(crate) mod host_files;
 mod launch;
+mod observer;
 mod passage;
 pub(crate) mod people;
 mod pipes;
@@ -47,6 +48,7 @@ pub use foreground::{FOREGROUND_ENTRY, foreground_main};
 pub(crate) use frozen::Frozen;
 pub use helpers::{ENTRY, HelperProgram};
 use helpers::{Person, Shared};
+pub(crate) use observer::{Scope, Seen};
 pub(crate) use passage::restrict_to;
 pub(crate) use pipes::{await_copying, named_pipe};
 use processes::PID_FILE;

@@ -62,6 +62,7 @@ pub struct Command {
     pub(crate) is_transfer: bool,
     /// True for a transfer that is so short that it runs without a slot.
     pub(crate) is_question: bool,
+    pub(crate) accepts: bool,
     pub(crate) tasks: Tasks,
     pub(crate) role: Role,
     /// The sources after `:::`.
@@ -612,6 +613,13 @@ impl Command {
     /// program ignores `$REMUDA_INDEX`.
     pub fn reuse_rows(&mut self) -> &mut Command {
         self.identity = Identity::OfTasks(ReuseBy::Rows);
+        self
+    }
+
+    /// States that no change of the code, or of what earlier tasks have read, changes their results. Reuse then
+    /// keeps those, and compares with the present state from now on.
+    pub fn accept(&mut self) -> &mut Command {
+        self.accepts = true;
         self
     }
 

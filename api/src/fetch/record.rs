@@ -16,7 +16,7 @@ use super::provenance::Provenance;
 pub(super) type Stamp = (u64, u64, i64, i64);
 
 /// The files of a flow, or those of one layout for the jobs of one name.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Record {
     /// By their paths, which are absolute or begin at the folder of a flow.
     pub(super) files: BTreeMap<Vec<u8>, Written>,
@@ -24,7 +24,7 @@ pub(crate) struct Record {
 }
 
 /// A path that a fetch has written, or was about to.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Written {
     /// After a fetch that was killed, it may have any of these.
     pub(super) contents: Vec<FileId>,
@@ -35,7 +35,7 @@ pub(super) struct Written {
 }
 
 /// The jobs from which the files come. A flow needs none, because its folder has only one last run.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Sources {
     pub(super) job_by_path: BTreeMap<Vec<u8>, u128>,
     pub(super) jobs: BTreeMap<u128, Provenance>,
@@ -75,6 +75,10 @@ impl Record {
             files.entry(path).or_default().contents.push(FileId(content));
         }
         Record { files, sources: Sources { job_by_path, jobs } }
+    }
+
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &[u8]> {
+        self.files.keys().map(Vec::as_slice)
     }
 
     pub(crate) fn has(&self, path: &[u8]) -> bool {

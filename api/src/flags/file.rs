@@ -13,7 +13,7 @@ use toml::de::{DeTable, DeValue};
 use toml::{Spanned, Table, Value};
 
 use super::reading::{standard_input, start_of};
-use super::submit::Submit;
+use super::submit::{FlowArgs, Submit};
 use crate::command::{Command, Identity};
 use crate::error::{Error, Result};
 use crate::options::Limits;
@@ -34,7 +34,8 @@ impl Submit {
                     .and_then(|text| parse_file(&text, ""))
                     .is_ok_and(|file| file.contains_key("flow"))
         };
-        let wants_flow = !self.flow.set.is_empty() || !self.flow.fresh.is_empty();
+        let FlowArgs { set, vars, fresh, until, graph, accept: _ } = &self.flow;
+        let wants_flow = set.len() + vars.len() + fresh.len() + until.len() > 0 || *graph;
         let Some(path) = self.file.as_deref().filter(|path| wants_flow || is_flow(path)) else {
             return Ok(None);
         };
@@ -121,6 +122,7 @@ impl Command {
         let reuses = matches!(self.identity, Identity::OfContent | Identity::OfTasks(_));
         if reuses && own == Some(&Value::Boolean(false)) {
             self.identity = Identity::Random;
+            self.accepts = false;
         } else if matches!(self.identity, Identity::OfTasks(_))
             && let Some(unit @ ("job" | "tasks")) = own.and_then(Value::as_str)
         {
@@ -143,7 +145,16 @@ pub(crate) fn read_text(path: &Path, name: &str) -> Result<String> {
 }
 
 pub(crate) fn parse_file(content: &str, name: &str) -> Result<Table> {
-    parse(content).map_err(|error| {
+    explained(parse(content, false), content, name)
+}
+
+/// Parses a file that has only variables.
+pub(crate) fn parse_variables(content: &str, name: &str) -> Result<Table> {
+    explained(parse(content, true), content, name)
+}
+
+fn explained(parsed: Result<Table, toml::de::Error>, content: &str, name: &str) -> Result<Table> {
+    parsed.map_err(|error| {
         let (line, why) =
             text::explain_syntax(content, error.span().map_or(0, |it| it.start), error.message());
         Error::invalid(format!("line {line} of {name} is not TOML: {why}"))
@@ -169,7 +180,7 @@ fn jobs(path: &Path, name: &str) -> Result<Vec<Table>> {
 }
 
 /// Parses TOML. A number such as `3.10` in a command or a variable stays as it is written.
-fn parse(content: &str) -> Result<Table, toml::de::Error> {
+fn parse(content: &str, has_only_variables: bool) -> Result<Table, toml::de::Error> {
     fn keep_digits<'a>(value: &mut Spanned<DeValue<'a>>, content: &'a str, is_text: bool) {
         let written = &content[value.span()];
         match value.get_mut() {
@@ -180,17 +191,28 @@ fn parse(content: &str) -> Result<Table, toml::de::Error> {
                     it,
                     content,
                     is_text
-                        || ["command", "env", "name", "param", "when", "unless"]
-                            .contains(&&**key.get_ref()),
+                        || [
+                            "command",
+                            "env",
+                            "name",
+                            "param",
+                            "when",
+                            "unless",
+                            "vars",
+                            "where",
+                            "where-not",
+                            "where_not",
+                        ]
+                        .contains(&&**key.get_ref()),
                 )
             }),
             _ => {}
         }
     }
     let mut file = DeTable::parse(content)?;
-    file.get_mut()
-        .iter_mut()
-        .for_each(|(key, it)| keep_digits(it, content, key.get_ref() == "vars"));
+    file.get_mut().iter_mut().for_each(|(key, it)| {
+        keep_digits(it, content, has_only_variables || key.get_ref() == "vars")
+    });
     Table::deserialize(toml::de::Deserializer::from(file))
 }
 
@@ -250,7 +272,8 @@ mod tests {
     #[test]
     fn numbers_in_a_command_or_a_variable_keep_their_digits() {
         let file =
-            parse("[[job]]\ncpus = 0.50\nenv = { V = 3.10 }\ncommand = ['echo', 1.10]").unwrap();
+            parse("[[job]]\ncpus = 0.50\nenv = { V = 3.10 }\ncommand = ['echo', 1.10]", false)
+                .unwrap();
         let found = words(file["job"][0].as_table().unwrap()).unwrap();
         assert_eq!(found, ["--cpus=0.5", "--env=V=3.10", "--", "echo", "1.10"]);
     }

@@ -165,6 +165,13 @@ impl Command {
         for text in &flags.get {
             self.layouts.push(Layout::parse(text)?);
         }
+        if let Some(step) = flags.flow.accept.iter().find(|step| !step.is_empty()) {
+            return Err(Error::invalid(format!(
+                "--accept takes a step such as {step:?} only for a flow"
+            ))
+            .verbatim());
+        }
+        self.accepts |= !flags.flow.accept.is_empty();
         match (self.identity, flags.reuse.as_deref(), flags.job) {
             (Identity::Given(_), Some(_), _) if self.front_end != FrontEnd::Flags => {
                 return Err(Error::invalid("the job has a UUID, which --reuse would replace")

@@ -170,9 +170,22 @@ pub struct FlowArgs {
     /// Give a variable of the flow another value [repeatable]
     #[arg(long, value_name = "NAME=VALUE", requires = "file", value_parser = assignment)]
     pub set: Vec<(String, String)>,
+    /// Read variables of the flow from this TOML file; --set wins [repeatable]
+    #[arg(long, value_name = "FILE", requires = "file", value_parser = local_path())]
+    pub vars: Vec<PathBuf>,
     /// Run a step of the flow again, or the rows with a value or COLUMN=VALUE [repeatable]
     #[arg(long, value_name = "STEP|VALUE", requires = "file")]
     pub fresh: Vec<String>,
+    /// Keep earlier results after a harmless change of code, programs or variables; in a flow, perhaps only
+    /// those of this step [repeatable]
+    #[arg(long, value_name = "STEP", num_args = 0..=1, default_missing_value = "")]
+    pub accept: Vec<String>,
+    /// Run only this step of the flow, and those that it needs [repeatable]
+    #[arg(long, value_name = "STEP", requires = "file")]
+    pub until: Vec<String>,
+    /// Print the steps of the flow for Graphviz's `dot`, and run nothing
+    #[arg(long, requires = "file")]
+    pub graph: bool,
 }
 
 fn assignment(text: &str) -> Result<(String, String), &'static str> {

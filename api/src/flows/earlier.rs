@@ -4,13 +4,14 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use client::{EarlierState, EarlierTask, EarlierTasks, StepTerms};
+use client::reads::ReadCheck;
+use client::{EarlierState, EarlierTask, EarlierTasks, StepTerms, place_of_task};
 use node::logic::range_set::RangeSet;
 use proto::flow::{Outcome, TaskAddress};
 use proto::ids::{FileId, JobId};
 use proto::status::TaskState;
 
-use super::history::{History, RunStep, each_result, find_job};
+use super::history::{History, Run, RunStep, each_result, find_job};
 use crate::blocking::Cluster;
 use crate::error::Result;
 
@@ -25,7 +26,12 @@ struct EarlierJob {
 }
 
 impl EarlierJob {
-    fn read(cluster: &Cluster, job: JobId, step: &RunStep) -> Result<Option<EarlierJob>> {
+    fn read(
+        cluster: &Cluster,
+        job: JobId,
+        step: &RunStep,
+        reads: &mut ReadCheck<'_>,
+    ) -> Result<Option<EarlierJob>> {
         let client = cluster.client();
         let Some(mut whole) = find_job(client, job)? else { return Ok(None) };
         let mut found = EarlierJob::default();
@@ -51,6 +57,9 @@ impl EarlierJob {
             whole = client.whole(job)?;
         }
         found.usable = client.usable_tasks(&whole)?;
+        if !found.usable.is_empty() {
+            reads.add_job(&whole)?;
+        }
         if step.may_skip && !found.usable.is_empty() {
             each_result(client, &whole, |task, result| {
                 if matches!(result.report.outcome, Outcome::Skipped { .. }) {
@@ -91,12 +100,13 @@ pub(super) fn read_earlier(
     cluster: &Cluster,
     history: &History,
     lost: BTreeSet<u128>,
+    reads: &mut ReadCheck<'_>,
 ) -> Result<EarlierTasks> {
     let mut earlier = EarlierTasks::new(client::new_job_id()?.0, lost);
     let mut jobs = BTreeMap::new();
     let mut seen = BTreeSet::new();
     let mut renewed = BTreeSet::new();
-    for step in history.runs.iter().flat_map(|run| &run.steps) {
+    for step in history.runs.iter().flat_map(Run::all_steps) {
         if renewed.contains(&step.name) {
             continue;
         }
@@ -104,16 +114,24 @@ pub(super) fn read_earlier(
         if !seen.insert(step.tasks) {
             continue;
         }
+        let (tasks, details) = step.read_with_details(cluster.client())?;
+        let details = details.unwrap_or_default();
         let terms = Arc::new(StepTerms {
             is_temporary: step.is_temporary,
             skip_codes: step.skip_codes.clone(),
+            step_key: details.step_key,
+            included: details.included,
+            accepts: false,
         });
-        for task in step.read_tasks(cluster.client())? {
+        let places = places_of(&step.name, tasks.iter().map(|task| &*task.title));
+        for (row, (task, place)) in tasks.into_iter().zip(places).enumerate() {
             if !earlier.wants(task.key, task.token) {
+                earlier.add_place(place, task.key);
                 continue;
             }
             let mut found = EarlierTask {
                 token: task.token,
+                row_key: details.tasks.get(row).map(|task| task.row_key),
                 state: EarlierState::Gone,
                 title: task.title.into(),
                 terms: terms.clone(),
@@ -124,13 +142,27 @@ pub(super) fn read_earlier(
                 let job = match jobs.entry(address.job) {
                     Entry::Occupied(known) => known.into_mut(),
                     Entry::Vacant(entry) => {
-                        entry.insert(EarlierJob::read(cluster, address.job, step)?)
+                        entry.insert(EarlierJob::read(cluster, address.job, step, reads)?)
                     }
                 };
                 job.iter().for_each(|job| job.describe(address, history, &mut found));
             }
             earlier.add(task.key, found);
+            earlier.add_place(place, task.key);
         }
     }
     Ok(earlier)
+}
+
+/// Returns the [`place_of_task`] for each title of a step's rows.
+pub(super) fn places_of<'a>(step: &str, titles: impl Iterator<Item = &'a str>) -> Vec<u128> {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    let place = |title| {
+        place_of_task(
+            step,
+            title,
+            *counts.entry(title).and_modify(|count| *count += 1).or_default(),
+        )
+    };
+    titles.map(place).collect()
 }

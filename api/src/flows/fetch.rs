@@ -24,13 +24,16 @@ use crate::error::{Error, Result};
 use crate::fetch::{Claims, Record, Writer};
 use crate::local::home::with_home;
 
-struct Fetch<'a> {
+pub(super) struct Fetch<'a> {
     client: &'a Client,
     /// By their paths from the project's folder.
     wanted: Claims<Output>,
     empty_folders: Vec<PathBuf>,
     /// None of them keeps the other files from being fetched.
     problems: Vec<String>,
+    /// A path whose task is sought, and then the row of that task with its output.
+    pub(super) sought: Option<Vec<u8>>,
+    pub(super) found: Option<(usize, Output)>,
 }
 
 /// Returns a path with a task's values, none of which may lead it elsewhere.
@@ -62,8 +65,8 @@ fn clash(path: &[u8]) -> Error {
         .with_hint("add a column that tells them apart")
 }
 
-/// Finds the mistakes that show before the flow has run.
-pub(super) fn check_paths(graph: &Graph) -> Result<()> {
+/// Finds the mistakes that show before the flow has run. Returns the paths that are known to be fetched.
+pub(super) fn check_paths(graph: &Graph) -> Result<BTreeSet<PathBuf>> {
     let mut taken = BTreeSet::new();
     for step in &graph.steps {
         for get in step
@@ -85,7 +88,8 @@ pub(super) fn check_paths(graph: &Graph) -> Result<()> {
             }
         }
     }
-    Ok(())
+    let paths = taken.iter().map(|(_, path)| &path[..]).chain(graph.fetched.paths());
+    Ok(paths.map(|path| OsStr::from_bytes(path).into()).collect())
 }
 
 impl FlowRun {
@@ -104,12 +108,7 @@ impl FlowRun {
         self.check_is_last()?;
         let Project { folder, flow, .. } = &self.project;
         let client = &self.cluster.with_umask();
-        let mut fetch = Fetch {
-            client,
-            wanted: Claims::default(),
-            empty_folders: Vec::new(),
-            problems: Vec::new(),
-        };
+        let mut fetch = Fetch::new(client);
         for step in self.run.steps.iter().filter(|step| !step.gets.is_empty()) {
             fetch.add_step(step)?;
         }
@@ -136,7 +135,8 @@ impl FlowRun {
             );
         }
         let stale = Vec::from_iter(writer.stale_files().map(|path| path.display().to_string()));
-        if !stale.is_empty() {
+        // The steps that `--until` has left out still have their results.
+        if !stale.is_empty() && self.run.left_out.is_none() {
             notes.push(
                 Code::StaleFiles,
                 [format!(
@@ -150,8 +150,19 @@ impl FlowRun {
     }
 }
 
-impl Fetch<'_> {
-    fn add_step(&mut self, step: &RunStep) -> Result<()> {
+impl<'a> Fetch<'a> {
+    pub(super) fn new(client: &'a Client) -> Fetch<'a> {
+        Fetch {
+            client,
+            wanted: Claims::default(),
+            empty_folders: Vec::new(),
+            problems: Vec::new(),
+            sought: None,
+            found: None,
+        }
+    }
+
+    pub(super) fn add_step(&mut self, step: &RunStep) -> Result<()> {
         let client = self.client;
         let tasks = step.read_tasks(client)?;
         for job in &step.jobs {
@@ -162,12 +173,13 @@ impl Fetch<'_> {
             };
             let done =
                 RangeSet::from_iter(client.tasks_in(&whole, &|run| run.state == TaskState::Done)?);
-            let mut unread = BTreeMap::from_iter(tasks.iter().filter_map(|task| {
-                let address = task
-                    .address
-                    .filter(|address| address.job == *job && done.contains(address.task))?;
-                Some((address.task, task))
-            }));
+            let mut unread =
+                BTreeMap::from_iter(tasks.iter().enumerate().filter_map(|(row, task)| {
+                    let address = task
+                        .address
+                        .filter(|address| address.job == *job && done.contains(address.task))?;
+                    Some((address.task, (row, task)))
+                }));
             each_result(client, &whole, |number, result| match unread.remove(&number) {
                 Some(task) => self.add_task(step, task, &result),
                 None => Ok(()),
@@ -179,7 +191,12 @@ impl Fetch<'_> {
         Ok(())
     }
 
-    fn add_task(&mut self, step: &RunStep, task: &RunTask, result: &StepResult) -> Result<()> {
+    fn add_task(
+        &mut self,
+        step: &RunStep,
+        (row, task): (usize, &RunTask),
+        result: &StepResult,
+    ) -> Result<()> {
         if result.report.outcome != Outcome::Ran {
             return Ok(());
         }
@@ -205,6 +222,11 @@ impl Fetch<'_> {
                 let start = if path.is_empty() { b"." } else { &path[..] };
                 for output in found.moved_to(&[start, name].join(&b'/')) {
                     let path = node::text::tidy_path(&output.name);
+                    if self.sought.as_ref().is_some_and(|sought| {
+                        Path::new(OsStr::from_bytes(&path)).starts_with(OsStr::from_bytes(sought))
+                    }) {
+                        self.found.get_or_insert((row, output.clone()));
+                    }
                     let leads_out = output.name[start.len()..]
                         .split(|byte| *byte == b'/')
                         .any(|part| part == b"..");

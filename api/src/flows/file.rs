@@ -1,17 +1,26 @@
-//! Reads the text of a flow: its name, its variables, and the keys of each step with their lines.
+//! Reads the text of a flow, and of the files that it imports: its name, and the keys of each step with their lines.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use template::placeholders::{self, Values};
 use toml::de::{DeTable, DeValue};
 use toml::{Table, Value};
 
 use super::keys;
 use super::request::FlowFile;
-use super::spec::{Keys, StepSpec};
+use super::spec::{Keys, StepSpec, check_name};
+use super::variables::Variables;
 use crate::error::{Error, Result};
 use crate::flags::file::{parse_file, read_text};
+
+const TOP_KEYS: [&str; 5] = ["flow", "vars", "defaults", "job", "keep-runs"];
+
+/// The keys of an import that its steps do not get.
+const IMPORT_KEYS: [&str; 5] = ["name", "import", "vars", "when", "unless"];
+
+/// The most steps of a flow. Imports can multiply them.
+const STEPS: usize = 10_000;
 
 const KEPT_RUNS: usize = 4;
 
@@ -21,8 +30,6 @@ pub(super) struct FlowSpec {
     /// Where its paths start. It is empty for the current folder.
     pub(super) folder: PathBuf,
     pub(super) kept_runs: usize,
-    /// Each name begins with `var:`.
-    pub(super) variables: Values,
     pub(super) steps: Vec<StepSpec>,
 }
 
@@ -41,57 +48,73 @@ fn name_in(file: &Table, shown: &str) -> Result<String> {
         Error::invalid(format!("{shown} is no flow"))
             .with_hint("begin it with a line such as flow = \"liver\"")
     })?;
-    super::spec::check_name(name).map_err(|error| error.within(shown))?;
+    check_name(name).map_err(|error| error.within(shown))?;
     Ok(name.to_owned())
 }
 
-impl FlowSpec {
-    pub(super) fn read(request: &FlowFile) -> Result<FlowSpec> {
-        let shown = request.path.display().to_string();
-        let content = read_text(&request.path, &shown)?;
+/// One file of a flow.
+struct Text {
+    shown: String,
+    content: String,
+    top: Keys,
+    defaults: Keys,
+    jobs: Vec<Keys>,
+}
+
+/// What the steps of an imported file get from the files above it.
+#[derive(Clone, Default)]
+struct Context {
+    /// The beginning of the names in each file, the innermost first.
+    prefixes: Vec<String>,
+    /// The keys of the imports. They win over the defaults of the file.
+    imposed: Keys,
+    defaults: Keys,
+    is_off: bool,
+    /// The imports that lead here.
+    files: Vec<PathBuf>,
+}
+
+impl Text {
+    fn read(path: &Path) -> Result<Text> {
+        let shown = path.display().to_string();
+        let content = read_text(path, &shown)?;
         let file = parse_file(&content, &shown)?;
-        let name = name_in(&file, &shown)?;
         let spans = DeTable::parse(&content).map_err(|error| Error::invalid(error.to_string()))?;
-        let keys_of = |table: Table, spans: Option<&DeTable<'_>>| {
+        let line_ends = Vec::from_iter(content.match_indices('\n').map(|(offset, _)| offset));
+        let keys_of = |table: Table, spans: Option<&DeValue<'_>>| {
             let mut lines = BTreeMap::new();
-            for key in spans.into_iter().flat_map(DeTable::keys) {
-                lines.insert(
-                    key.get_ref().replace('_', "-"),
-                    content[..key.span().start].matches('\n').count() + 1,
-                );
+            for key in spans.and_then(DeValue::as_table).into_iter().flat_map(DeTable::keys) {
+                let line = line_ends.partition_point(|end| *end < key.span().start) + 1;
+                lines.insert(key.get_ref().replace('_', "-"), line);
             }
             let table =
                 table.into_iter().map(|(key, value)| (key.replace('_', "-"), value)).collect();
-            Keys { file: shown.clone(), table, lines }
+            Keys::new(table, &shown, &lines)
         };
-        let top = keys_of(file, Some(spans.get_ref()));
-        if let Some(key) = top
-            .table
-            .keys()
-            .find(|key| !["flow", "vars", "job", "keep-runs"].contains(&key.as_str()))
-        {
+        let spans_of = |key: &str| spans.get_ref().get(key).map(|value| value.get_ref());
+        let top = keys_of(file, Some(&DeValue::Table(spans.get_ref().clone())));
+        if let Some(key) = top.table.keys().find(|key| !TOP_KEYS.contains(&key.as_str())) {
             return Err(top.wrong(key, format!("a flow has no key {key:?}")).with_hint(
-                "it has flow, keep-runs and [vars], and each step begins with a line [[job]]",
+                "it has flow, keep-runs, [vars] and [defaults], and each step begins with a line [[job]]",
             ));
         }
-        let mut flow = FlowSpec {
-            name,
-            folder: folder_of(&request.path),
-            kept_runs: top.count("keep-runs")?.map_or(KEPT_RUNS, |count| count as usize),
-            variables: variables(&top, request)?,
-            steps: Vec::new(),
-        };
+        let defaults = keys_of(top.inner("defaults")?, spans_of("defaults"));
+        if let Some(key) = ["name", "import", "vars"].into_iter().find(|key| defaults.has(key)) {
+            return Err(defaults.wrong(key, format!("{key} has no default")));
+        }
         let jobs =
             top.table.get("job").cloned().and_then(|jobs| jobs.try_into::<Vec<Table>>().ok());
         let jobs = jobs.filter(|jobs| !jobs.is_empty()).ok_or_else(|| {
             Error::invalid(format!("{shown} has no step"))
                 .with_hint("begin each with a line [[job]]")
         })?;
-        let job_spans = spans.get_ref().get("job").and_then(|jobs| jobs.get_ref().as_array());
+        let job_spans = spans_of("job").and_then(DeValue::as_array);
+        let jobs = jobs.into_iter().enumerate().map(|(position, table)| {
+            keys_of(table, job_spans.and_then(|jobs| Some(jobs.get(position)?.get_ref())))
+        });
+        let jobs = Vec::from_iter(jobs);
         let known = keys::of_step();
-        for (position, table) in jobs.into_iter().enumerate() {
-            let spans = job_spans.and_then(|jobs| DeValue::as_table(jobs.get(position)?.get_ref()));
-            let mut keys = keys_of(table, spans);
+        for keys in jobs.iter().chain([&defaults]) {
             if let Some(key) = keys.table.keys().find(|key| !known.contains_key(*key)) {
                 let similar =
                     known.keys().find(|other| key.starts_with(*other) || other.starts_with(key));
@@ -102,72 +125,125 @@ impl FlowSpec {
                     .wrong(key, format!("a step has no key {key:?}"))
                     .with_hint(advice.unwrap_or("`remuda schema` lists all keys".to_owned())));
             }
-            flow.fill_variables(&mut keys)?;
-            let mut step = StepSpec::read(keys, &flow.folder, &flow.variables)?;
-            if flow.steps.iter().any(|other| other.name == step.name) {
-                return Err(step
-                    .keys
-                    .wrong("name", format!("two steps have the name {:?}", step.name)));
-            }
-            step.template.settings.merge(&request.settings);
-            flow.steps.push(step);
         }
-        Ok(flow)
+        drop(spans);
+        Ok(Text { shown, content, top, defaults, jobs })
     }
 
-    /// Leaves those in a command's arguments to the workers, which quote them.
-    fn fill_variables(&self, keys: &mut Keys) -> Result<()> {
-        let mut table = std::mem::take(&mut keys.table);
-        for (key, value) in &mut table {
-            let filled = match (key.as_str(), value) {
-                ("shell", _) => Ok(()),
-                ("command", Value::Array(words)) => {
-                    words.iter_mut().take(1).try_for_each(|program| self.fill_value(program))
-                }
-                (_, value) => self.fill_value(value),
-            };
-            filled.map_err(|error| keys.locate(key, error))?;
-        }
-        keys.table = table;
-        Ok(())
-    }
-
-    fn fill_value(&self, value: &mut Value) -> Result<()> {
-        match value {
-            Value::Array(all) => all.iter_mut().try_for_each(|inner| self.fill_value(inner)),
-            Value::Table(all) => all.iter_mut().try_for_each(|(_, inner)| self.fill_value(inner)),
-            Value::String(text) => {
-                if let Some(name) = placeholders::names(text)
-                    .find(|name| name.starts_with("var:") && !self.variables.contains_key(*name))
-                {
-                    return Err(Error::invalid(format!("{{{name}}} is not among the [vars]")));
-                }
-                *text = placeholders::fill(text, |name| self.variables.get(name).cloned());
-                Ok(())
-            }
-            _ => Ok(()),
-        }
+    fn variables(&self) -> Result<Variables> {
+        Variables::of(&self.top.inner("vars")?).map_err(|error| self.top.locate("vars", error))
     }
 }
 
-fn variables(top: &Keys, request: &FlowFile) -> Result<Values> {
-    let mut variables = Values::new();
-    for (name, value) in top.pairs("vars")? {
-        variables.insert(format!("var:{name}"), value);
+impl FlowSpec {
+    pub(super) fn read(request: &FlowFile) -> Result<FlowSpec> {
+        let name = read_name(&request.path)?;
+        let text = Text::read(&request.path)?;
+        let mut flow = FlowSpec {
+            name,
+            folder: folder_of(&request.path),
+            kept_runs: text.top.count("keep-runs")?.map_or(KEPT_RUNS, |count| count as usize),
+            steps: Vec::new(),
+        };
+        let mut variables = text.variables()?;
+        variables.take_requested(request, &text.content, &text.shown)?;
+        let files = Vec::from_iter(request.path.canonicalize());
+        flow.add_steps(
+            text,
+            &variables.into(),
+            &Context { prefixes: vec![String::new()], files, ..Context::default() },
+        )?;
+        flow.steps.iter_mut().for_each(|step| step.template.settings.merge(&request.settings));
+        Ok(flow)
     }
-    for (name, value) in &request.variables {
-        let is_list =
-            top.table.get("vars").and_then(|vars| vars.get(name)).is_some_and(Value::is_array);
-        if is_list && value.starts_with('[') && value.ends_with(']') {
-            return Err(Error::invalid(format!("the list for {name:?} has brackets"))
-                .with_hint(format!("write it as {name}=a,b")));
+
+    fn add_steps(
+        &mut self,
+        text: Text,
+        variables: &Arc<Variables>,
+        context: &Context,
+    ) -> Result<()> {
+        let mut defaults = text.defaults;
+        fill_variables(&mut defaults, variables)?;
+        defaults.inherit(&context.defaults)?;
+        for mut own in text.jobs {
+            fill_variables(&mut own, variables)?;
+            own.inherit(&context.imposed)?;
+            let name =
+                own.text("name")?.ok_or_else(|| own.wrong("name", "the step has no name"))?;
+            check_name(&name).map_err(|error| own.locate("name", error))?;
+            let name = format!("{}{name}", context.prefixes[0]);
+            check_name(&name).map_err(|error| own.locate("name", error))?;
+            let mut keys = own.clone();
+            keys.inherit(&defaults)?;
+            let is_on = keys.is_on(variables)? && !context.is_off;
+            if own.has("import") {
+                let mut inner = Context {
+                    is_off: !is_on,
+                    defaults: defaults.clone(),
+                    imposed: own,
+                    ..context.clone()
+                };
+                inner.prefixes.insert(0, format!("{name}-"));
+                self.import(variables_passed(&keys)?, inner)?;
+                continue;
+            }
+            if keys.has("vars") {
+                return Err(keys.wrong("vars", "only an import has vars"));
+            } else if self.steps.iter().any(|other| other.name == name) {
+                return Err(keys.wrong("name", format!("two steps have the name {name:?}")));
+            } else if self.steps.len() == STEPS {
+                return Err(keys.wrong("name", format!("a flow has at most {STEPS} steps")));
+            }
+            let mut step = StepSpec::read(name, keys, is_on, &self.folder)?;
+            step.variables = variables.clone();
+            step.prefixes.clone_from(&context.prefixes);
+            self.steps.push(step);
         }
-        if variables.insert(format!("var:{name}"), value.clone()).is_none() {
-            return Err(Error::invalid(format!(
-                "{name:?} is not among the [vars] of {}",
-                top.file
-            )));
-        }
+        Ok(())
     }
-    Ok(variables)
+
+    /// Adds the steps of the file that `context.imposed` names.
+    fn import(&mut self, passed: Variables, mut context: Context) -> Result<()> {
+        let keys = context.imposed.clone();
+        let path = self.folder.join(keys.text("import")?.unwrap_or_default());
+        let real = path.canonicalize().map_err(|error| {
+            keys.wrong("import", format!("cannot read {}: {error}", path.display()))
+        })?;
+        if context.files.contains(&real) {
+            return Err(keys.wrong("import", format!("{} imports itself", path.display())));
+        }
+        context.files.push(real);
+        for key in IMPORT_KEYS {
+            context.imposed.table.remove(key);
+            context.defaults.table.remove(key);
+        }
+        let text = Text::read(&path)?;
+        let mut variables = text.variables()?;
+        variables
+            .take(passed, &text.content, &text.shown)
+            .map_err(|error| keys.locate("vars", error))?;
+        self.add_steps(text, &variables.into(), &context)
+    }
+}
+
+fn variables_passed(import: &Keys) -> Result<Variables> {
+    Variables::of(&import.inner("vars")?).map_err(|error| import.locate("vars", error))
+}
+
+/// Leaves those in a command's arguments to the workers, which quote them.
+fn fill_variables(keys: &mut Keys, variables: &Variables) -> Result<()> {
+    let mut table = std::mem::take(&mut keys.table);
+    for (key, value) in &mut table {
+        let filled = match (key.as_str(), value) {
+            ("shell", _) => Ok(()),
+            ("command", Value::Array(words)) => {
+                words.iter_mut().take(1).try_for_each(|program| variables.fill(program, false))
+            }
+            (key, value) => variables.fill(value, key != "env"),
+        };
+        filled.map_err(|error| keys.locate(key, error))?;
+    }
+    keys.table = table;
+    Ok(())
 }

@@ -11,7 +11,7 @@ use node::text::first_few;
 use proto::flow::{StoredFile, index_paths};
 use proto::name::Pointer;
 
-use super::step::{InputSource, Step};
+use super::step::Step;
 use super::times;
 use crate::blocking::Cluster;
 use crate::error::{Error, Result};
@@ -36,10 +36,11 @@ pub(super) struct StoredFiles {
     pub(super) build_files: BTreeSet<String>,
 }
 
-/// Returns the paths that any step names with `include`.
+/// Returns the paths that any step names with `include`, or gets beside its scripts.
 fn included_paths(steps: &[Step]) -> Result<BTreeSet<String>> {
     let mut paths = BTreeSet::new();
     for step in steps {
+        paths.extend(step.included().map(|path| path.display().to_string()));
         paths.extend(step.spec.keys.list("include")?.iter().map(|path| super::spec::tidy(path)));
     }
     Ok(paths)
@@ -72,17 +73,6 @@ impl NamedFiles {
         };
         self.cells.insert(text.to_owned(), cells);
         Ok(())
-    }
-
-    /// Returns the local files that all tasks of a step get.
-    pub(super) fn shared_by(&self, step: &Step) -> Vec<&Path> {
-        let first_cells = step.inputs.iter().filter_map(|input| match &input.source {
-            InputSource::File(text) => self.cells.get(text)?.first(),
-            InputSource::Step(_) => None,
-        });
-        first_cells
-            .filter_map(|cell| if let Cell::Local(path) = cell { Some(&**path) } else { None })
-            .collect()
     }
 
     fn indexes_of(&mut self, path: &Path) -> Vec<PathBuf> {

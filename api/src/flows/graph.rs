@@ -1,22 +1,23 @@
 //! Gives each step its rows, and finds the steps and columns that it names. This needs no cluster.
 
 use std::collections::BTreeSet;
-use std::path::{Component, Path};
+use std::path::Path;
 use std::sync::Arc;
 
-use client::{Code, Notes};
-use proto::flow::{INPUTS_FOLDER, InputKind, InputRule, SearchPath};
-use template::placeholders::{fill, names};
+use client::Notes;
+use proto::flow::{InputKind, InputRule, SearchPath};
+use template::placeholders::names;
 use template::{Part, Slot};
 
 use super::file::FlowSpec;
+use super::included::Scripts;
 use super::project::place_of_record;
 use super::rows;
-use super::search_path::ScriptsOnPath;
-use super::spec::{StepSpec, tidy};
+use super::spec::{Keys, StepSpec, tidy};
 use super::step::{Get, InputSource, Step, StepInput, StepSource, may_overlap};
 use super::table::{Column, Condition, Join, Role, Table, Wanted};
-use super::{times, unseen};
+use super::variables::Variable;
+use super::words;
 use crate::error::{Error, Result};
 use crate::fetch::Record;
 use crate::local::home::with_home;
@@ -28,7 +29,8 @@ const PIECES: u32 = 1_000;
 /// The name of the input through which a step learns which rows its parent has skipped. No user's has a blank.
 pub(super) const ROWS_INPUT: &str = "the rows";
 
-const SCRIPT_ENDINGS: [&str; 10] = ["sh", "bash", "py", "R", "r", "pl", "rb", "jl", "awk", "js"];
+/// The placeholders for an attempt's limits.
+pub(super) const RESOURCES: [&str; 2] = ["cpus", "mem"];
 
 #[derive(Debug)]
 pub(super) struct Graph {
@@ -36,6 +38,8 @@ pub(super) struct Graph {
     pub(super) flow: FlowSpec,
     pub(super) steps: Vec<Step>,
     pub(super) notes: Notes,
+    /// What earlier runs have fetched.
+    pub(super) fetched: Arc<Record>,
 }
 
 /// `STEP[COLUMNS]/PATTERN`.
@@ -63,16 +67,18 @@ impl Reference<'_> {
 impl Graph {
     pub(super) fn of(mut flow: FlowSpec) -> Result<Graph> {
         let specs = std::mem::take(&mut flow.steps);
-        let mut graph = Graph { flow, steps: Vec::new(), notes: Notes::default() };
-        let fetched = Record::read(&place_of_record(&graph.flow.folder, &graph.flow.name));
-        let on_path = ScriptsOnPath::of(&graph.flow.folder);
+        let fetched = Arc::new(Record::read(&place_of_record(&flow.folder, &flow.name)));
+        let folder = flow.folder.clone();
+        let scripts = Scripts::of(&folder, &fetched);
+        let mut graph =
+            Graph { flow, steps: Vec::new(), notes: Notes::default(), fetched: fetched.clone() };
         for spec in specs {
             let mut step = graph.with_rows(spec)?;
             graph.add_inputs(&mut step)?;
             if step.spec.is_on {
-                graph.add_included(&mut step, &fetched, &on_path)?;
+                scripts.add_to(&mut step)?;
                 graph.refuse_fetched_inputs(&step)?;
-                graph.check_placeholders(&step)?;
+                check_placeholders(&step)?;
                 for text in step.spec.keys.list("get")? {
                     step.gets.push(
                         read_get(&step, &text)
@@ -91,8 +97,40 @@ impl Graph {
         Ok(graph)
     }
 
-    fn find(&self, name: &str) -> Result<usize> {
-        self.steps.iter().position(|step| step.spec.name == name).ok_or_else(|| {
+    /// Returns the steps with a name, or those of the import with that name.
+    pub(super) fn named(&self, name: &str) -> Result<Vec<usize>> {
+        let prefix = format!("{name}-");
+        let is_named = |step: &Step| step.spec.name == name || step.spec.prefixes.contains(&prefix);
+        let found = Vec::from_iter(
+            (0..self.steps.len()).filter(|position| is_named(&self.steps[*position])),
+        );
+        if found.is_empty() {
+            let known = Vec::from_iter(self.steps.iter().map(|step| &step.spec.name));
+            return Err(Error::invalid(format!("the flow has no step {name:?}"))
+                .with_hint(format!("they are {known:?}")));
+        }
+        Ok(found)
+    }
+
+    /// Leaves out the steps that none of these needs.
+    pub(super) fn cut_after(&mut self, names: &[String]) -> Result<()> {
+        let mut open =
+            names.iter().map(|name| self.named(name)).collect::<Result<Vec<_>>>()?.concat();
+        self.steps.iter_mut().for_each(|step| step.is_wanted = names.is_empty());
+        while let Some(position) = open.pop() {
+            if !std::mem::replace(&mut self.steps[position].is_wanted, true) {
+                open.extend(self.steps[position].step_sources().map(|source| source.step));
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the step that a `reader` names: first in its own file, and then in those that import that.
+    fn find(&self, name: &str, reader: &StepSpec) -> Result<usize> {
+        let with_prefix = |prefix: &String| {
+            self.steps.iter().position(|step| step.spec.name.strip_prefix(prefix) == Some(name))
+        };
+        reader.prefixes.iter().find_map(with_prefix).ok_or_else(|| {
             let known = Vec::from_iter(self.steps.iter().map(|step| &step.spec.name));
             Error::invalid(format!("no step above has the name {name:?}")).with_hint(format!(
                 "they are {known:?}; for a job outside the flow, run `remuda put job:JOB NAME`, and write name:NAME"
@@ -116,6 +154,7 @@ impl Graph {
             base: table.clone(),
             table,
             parent: None,
+            selected: None,
             groups: None,
             late_columns: BTreeSet::new(),
             inputs: Vec::new(),
@@ -124,6 +163,8 @@ impl Graph {
             may_skip: false,
             needs_times: false,
             search_path: SearchPath::default(),
+            program: None,
+            is_wanted: true,
         };
         let sources = Vec::from_iter(
             ["table", "each-line", "each-file", "rows"]
@@ -147,11 +188,33 @@ impl Graph {
         }
         step.table = step.base.clone();
         let keys = &step.spec.keys;
+        if keys.has("where") || keys.has("where-not") {
+            let matches = |key| {
+                let choices = keys.choices(key)?;
+                if let Some((name, _)) =
+                    choices.iter().find(|(name, _)| step.late_columns.contains(name))
+                {
+                    return Err(keys
+                        .wrong(key, format!("{name} is known only at run time"))
+                        .with_hint("use skip-on"));
+                }
+                step.base.matches(&choices).map_err(|error| keys.locate(key, error))
+            };
+            let wanted = matches("where")?;
+            let unwanted = matches("where-not")?;
+            let stays = |row: &usize| wanted[*row] && !(keys.has("where-not") && unwanted[*row]);
+            let selected = Vec::from_iter((0..wanted.len()).filter(stays));
+            step.table = step.base.with_only(&selected).into();
+            step.selected = Some(selected);
+        }
         if keys.has("group-by") {
-            let (table, groups) = step
-                .base
+            let (table, mut groups) = step
+                .table
                 .grouped(&keys.list("group-by")?)
                 .map_err(|error| keys.locate("group-by", error))?;
+            if let Some(selected) = &step.selected {
+                groups.iter_mut().flatten().for_each(|member| *member = selected[*member]);
+            }
             step.table = table.into();
             step.groups = Some(groups);
             step.late_columns.clear();
@@ -222,7 +285,7 @@ impl Graph {
     }
 
     fn adopt(&self, step: &mut Step, parent: &str) -> Result<&Step> {
-        let position = self.find(parent)?;
+        let position = self.find(parent, &step.spec)?;
         step.parent = Some(position);
         step.late_columns.clone_from(&self.steps[position].late_columns);
         Ok(&self.steps[position])
@@ -251,7 +314,7 @@ impl Graph {
             (None, Some(parent)) if parent.may_skip => add(
                 "rows",
                 ROWS_INPUT,
-                &format!("job:{}", parent.spec.name),
+                &format!("job:{}", parent_as_written(keys)?),
                 Some(InputKind::Gate),
             )?,
             (None, _) => {}
@@ -339,7 +402,7 @@ impl Graph {
         reference: &Reference<'_>,
         kind: Option<InputKind>,
     ) -> Result<StepSource> {
-        let position = self.find(reference.step)?;
+        let position = self.find(reference.step, &step.spec)?;
         let other = &self.steps[position];
         let conditions = match reference.columns {
             Some(text) => {
@@ -416,67 +479,6 @@ impl Graph {
         is_needed.then(|| Join::new(&reader.base, conditions))
     }
 
-    /// Adds the files of `include`, and the project's scripts that the command names.
-    fn add_included(
-        &mut self,
-        step: &mut Step,
-        fetched: &Record,
-        on_path: &ScriptsOnPath,
-    ) -> Result<()> {
-        let is_inside = |path: &str| {
-            let is_own = Path::new(path).starts_with(INPUTS_FOLDER)
-                || Path::new(path).starts_with("outputs");
-            !path.is_empty()
-                && !is_own
-                && Path::new(path).components().all(|part| matches!(part, Component::Normal(_)))
-        };
-        let mut paths =
-            BTreeSet::from_iter(step.spec.keys.list("include")?.iter().map(|path| tidy(path)));
-        if let Some(path) = paths.iter().find(|path| !is_inside(path) || path.contains('{')) {
-            let path = if path.is_empty() { "." } else { path };
-            return Err(step
-                .spec
-                .keys
-                .wrong("include", format!("{path:?} cannot keep its path in a task's folder"))
-                .with_hint("make it an input"));
-        }
-        for word in unseen::words_of(step) {
-            let word = &fill(word, |name| self.flow.variables.get(name).cloned());
-            let path = tidy(word);
-            let ending = path.rsplit_once('.').map_or("", |(_, ending)| ending);
-            let local = self.flow.folder.join(&path);
-            let is_script =
-                SCRIPT_ENDINGS.contains(&ending) || word.contains('/') && is_executable(&local);
-            // A result of an earlier run is no script of the project.
-            let is_output = fetched.has(path.as_bytes())
-                || step.spec.all_outputs().any(|output| Path::new(&path).starts_with(output));
-            if is_script && is_inside(&path) && !is_output && local.is_file() {
-                paths.insert(path);
-            }
-        }
-        let named = on_path.named_by(step.spec.words.join(" "), &paths, &self.flow.folder);
-        let named = named.iter().filter_map(|path| path.to_str());
-        paths.extend(named.filter(|path| is_inside(path)).map(String::from));
-        step.search_path = on_path.search_path(&paths);
-        for path in paths.iter().filter(|path| {
-            paths.iter().all(|other| other == *path || !Path::new(path).starts_with(other))
-        }) {
-            let rule =
-                InputRule { name: path.clone(), kind: InputKind::Included, is_optional: false };
-            step.inputs.push(StepInput {
-                rule,
-                key: "include",
-                source: InputSource::File(path.clone()),
-            });
-        }
-        let scripts = paths.iter().cloned().chain(step.spec.keys.text("script")?);
-        step.needs_times = step.spec.keeps_times
-            || times::are_compared(step, scripts.map(|path| self.flow.folder.join(path)));
-        self.notes
-            .push(Code::UnseenFile, unseen::unsent_files(step, &self.flow.folder, &paths, fetched));
-        Ok(())
-    }
-
     /// Fails if a step reads from the project what an earlier one fetches. It would always be one run behind.
     fn refuse_fetched_inputs(&self, step: &Step) -> Result<()> {
         for input in &step.inputs {
@@ -495,12 +497,13 @@ impl Graph {
         }
         Ok(())
     }
+}
 
-    fn check_placeholders(&self, step: &Step) -> Result<()> {
-        let spec = &step.spec;
-        let check = |name: &str| {
-            match name.split_once(':') {
-            _ if step.has_column(name) || self.flow.variables.contains_key(name) => Ok(()),
+fn check_placeholders(step: &Step) -> Result<()> {
+    let spec = &step.spec;
+    let check = |name: &str| {
+        match name.split_once(':') {
+            _ if step.has_column(name) || spec.variables.get(name).is_some() || RESOURCES.contains(&name) => Ok(()),
             Some(("var", _)) => Err(Error::invalid(format!("{{{name}}} is not among the [vars]"))),
             Some((form @ ("input" | "inputs"), input)) => match step.inputs.iter().find(|own| own.rule.name == input) {
                 Some(own) if (own.rule.kind == InputKind::List) == (form == "inputs") => Ok(()),
@@ -511,61 +514,77 @@ impl Graph {
                 error.with_hint("an input is {input:NAME}, a variable {var:NAME}, and a brace that is text \\{ outside of quotes; in a program's code, write { NAME }")
             }),
         }
-        };
-        let is_known = |text: &str| {
-            !text.is_empty()
-                && Part::readings(text).any(|(name, _)| !name.is_empty() && check(name).is_ok())
-        };
-        let located = |error| spec.keys.locate(spec.command_key(), error);
-        for slot in spec.slots(&is_known) {
-            template::command::refuse_ambiguous(&slot).map_err(|it| located(it.into()))?;
-            let name = &slot.name;
-            // Snakemake writes `{sample:q}`.
-            let is_quoted =
-                name.strip_suffix(":q").is_some_and(|it| it == "file" || step.has_column(it));
-            if !slot.is_known && (slot.is_surely_meant() || is_quoted) {
-                check(name).map_err(located)?;
-            }
-            let mut inner = self.flow.variables.get(name).into_iter().flat_map(|text| names(text));
-            if let Some(inner) = inner.find(|name| step.has_column(name)) {
-                let text = format!("{{{inner}}} is not filled inside {{{name}}}");
-                return Err(located(
-                    Error::invalid(text).with_hint("put it into the command itself"),
-                ));
-            }
+    };
+    let is_known = |text: &str| {
+        !text.is_empty()
+            && Part::readings(text).any(|(name, _)| !name.is_empty() && check(name).is_ok())
+    };
+    let located = |error| spec.keys.locate(spec.command_key(), error);
+    for slot in spec.slots(&is_known) {
+        template::command::refuse_ambiguous(&slot).map_err(|it| located(it.into()))?;
+        let name = &slot.name;
+        // Snakemake writes `{sample:q}`.
+        let is_quoted =
+            name.strip_suffix(":q").is_some_and(|it| it == "file" || step.has_column(it));
+        if !slot.is_known && (slot.is_surely_meant() || is_quoted) {
+            check(name).map_err(located)?;
         }
-        if let Some(form) = unseen::placeholder_of_run(step) {
+        if name == "mem"
+            && !step.has_column(name)
+            && !spec.template.settings.words().iter().any(|(flag, _)| flag == "mem")
+        {
+            return Err(located(
+                Error::invalid("{mem} has no value")
+                    .with_hint("give the step a limit, such as mem = \"4G\""),
+            ));
+        }
+        let mut inner = spec
+            .variables
+            .get(name)
+            .into_iter()
+            .flat_map(Variable::members)
+            .flat_map(|text| names(text));
+        if let Some(inner) = inner.find(|name| step.has_column(name)) {
+            let text = format!("{{{inner}}} is not filled inside {{{name}}}");
+            return Err(located(Error::invalid(text).with_hint("put it into the command itself")));
+        }
+    }
+    if let Some(form) = words::placeholder_of_run(step) {
+        return Err(spec
+            .keys
+            .wrong(
+                spec.command_key(),
+                format!("unlike `remuda run`, a flow does not replace {form}"),
+            )
+            .with_hint("write {file}, {name} or {stem} for each-file, and {line} for each-line"));
+    }
+    for name in spec.all_outputs().flat_map(|pattern| names(pattern)) {
+        check(name).map_err(|error| spec.keys.locate("output", error))?;
+        if matches!(spec.variables.get(name), Some(Variable::List(_)))
+            || RESOURCES.contains(&name) && !step.has_column(name)
+        {
+            return Err(spec.keys.wrong("output", format!("{{{name}}} cannot name an output")));
+        }
+    }
+    for (key, texts) in
+        [("env", &spec.keys.list("env")?[..]), (spec.command_key(), &spec.words[..1])]
+    {
+        if let Some(name) =
+            texts.iter().flat_map(|text| names(text)).find(|name| check(name).is_ok())
+        {
             return Err(spec
                 .keys
-                .wrong(
-                    spec.command_key(),
-                    format!("unlike `remuda run`, a flow does not replace {form}"),
-                )
-                .with_hint(
-                    "write {file}, {name} or {stem} for each-file, and {line} for each-line",
-                ));
+                .wrong(key, format!("{{{name}}} is not filled there"))
+                .with_hint("put it into shell"));
         }
-        for name in spec.all_outputs().flat_map(|pattern| names(pattern)) {
-            check(name).map_err(|error| spec.keys.locate("output", error))?;
-        }
-        for (key, texts) in
-            [("env", &spec.keys.list("env")?[..]), (spec.command_key(), &spec.words[..1])]
-        {
-            if let Some(name) =
-                texts.iter().flat_map(|text| names(text)).find(|name| check(name).is_ok())
-            {
-                return Err(spec
-                    .keys
-                    .wrong(key, format!("{{{name}}} is not filled there"))
-                    .with_hint("put it into shell"));
-            }
-        }
-        Ok(())
     }
+    Ok(())
 }
 
-fn is_executable(path: &Path) -> bool {
-    path.metadata().is_ok_and(|found| std::os::unix::fs::MetadataExt::mode(&found) & 0o111 != 0)
+/// Returns the name by which a step takes its rows from another.
+fn parent_as_written(keys: &Keys) -> Result<String> {
+    let text = keys.list(if keys.has("rows") { "rows" } else { "after-each" })?.remove(0);
+    Ok(text.strip_prefix("job:").unwrap_or(&text).to_owned())
 }
 
 /// Without `NAME=`, an input has the last part of its path as its name.
@@ -584,6 +603,9 @@ fn split_input(text: &str) -> (&str, &str) {
 fn sheet_columns(step: &Step) -> Result<Vec<String>> {
     let keys = &step.spec.keys;
     let mut wanted = BTreeSet::from_iter(keys.list("group-by")?);
+    wanted.extend(
+        keys.choices("where")?.into_iter().chain(keys.choices("where-not")?).map(|(name, _)| name),
+    );
     wanted.extend(crate::rows::wanted_names(&step.spec.byte_words(), step.spec.all_outputs()));
     for text in keys.list("input")?.iter().chain(&keys.list("get")?) {
         // The pattern of a `job:` input may have the columns of the other step.
@@ -593,7 +615,9 @@ fn sheet_columns(step: &Step) -> Result<Vec<String>> {
     }
     let parameters = keys.list("param")?;
     wanted.retain(|name| {
-        !name.contains(':') && !parameters.iter().any(|text| text.starts_with(&format!("{name}=")))
+        !name.contains(':')
+            && !RESOURCES.contains(&name.as_str())
+            && !parameters.iter().any(|text| text.starts_with(&format!("{name}=")))
     });
     Ok(wanted.into_iter().collect())
 }

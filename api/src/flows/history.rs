@@ -47,6 +47,9 @@ pub(super) struct KnownJob {
 pub(super) struct Run {
     pub(super) number: u64,
     pub(super) steps: Vec<RunStep>,
+    /// The steps that `--until` has left out, as the run before had them. Since format 6, behind the [`History`].
+    #[serde(skip)]
+    pub(super) left_out: Option<Vec<RunStep>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -79,8 +82,30 @@ pub(super) struct RunTask {
     pub(super) checkpoint: Option<Box<FileId>>,
 }
 
-fn read<T: DeserializeOwned>(client: &Client, file: FileId) -> Result<T> {
-    flow::decode(&client.get_bytes(file)?).ok_or_else(unreadable)
+/// What follows the [`RunTask`]s of a step in their file. Since format 6.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct StepDetails {
+    /// As the file has it.
+    pub(super) command: String,
+    /// See [`client::StepTerms`].
+    pub(super) step_key: u128,
+    pub(super) included: u128,
+    pub(super) tasks: Vec<TaskDetails>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct TaskDetails {
+    pub(super) row_key: u128,
+    /// If the step fetches files: the values in its command, and what its inputs are, for people.
+    pub(super) values: Values,
+    pub(super) inputs: Vec<String>,
+}
+
+fn read<T: DeserializeOwned, Tail: DeserializeOwned>(
+    client: &Client,
+    file: FileId,
+) -> Result<(T, Option<Tail>)> {
+    flow::decode_with_tail(&client.get_bytes(file)?).ok_or_else(unreadable)
 }
 
 fn unreadable() -> Error {
@@ -117,9 +142,18 @@ impl Run {
         self.steps.iter().flat_map(|step| step.jobs.iter().copied())
     }
 
+    /// Also has the steps that it has left out.
+    pub(super) fn all_steps(&self) -> impl Iterator<Item = &RunStep> {
+        self.steps.iter().chain(self.left_out.iter().flatten())
+    }
+
+    fn all_jobs(&self) -> impl Iterator<Item = JobId> {
+        self.all_steps().flat_map(|step| step.jobs.iter().copied())
+    }
+
     /// Returns true if each step has done some task. A run that a typo has broken must not push out good ones.
     fn has_got_through(&self, client: &Client) -> Result<bool> {
-        for step in self.steps.iter().filter(|step| !step.is_temporary) {
+        for step in self.steps.iter().filter(|step| !step.is_temporary && !step.jobs.is_empty()) {
             let jobs =
                 step.jobs.iter().map(|job| find_job(client, *job)).collect::<Result<Vec<_>>>()?;
             if jobs.iter().flatten().all(|job| job.summary().done_count == 0) {
@@ -132,6 +166,14 @@ impl Run {
 
 impl RunStep {
     pub(super) fn read_tasks(&self, client: &Client) -> Result<Vec<RunTask>> {
+        Ok(self.read_with_details(client)?.0)
+    }
+
+    /// A step of format 5 has no details.
+    pub(super) fn read_with_details(
+        &self,
+        client: &Client,
+    ) -> Result<(Vec<RunTask>, Option<StepDetails>)> {
         read(client, self.tasks)
     }
 }
@@ -145,18 +187,27 @@ impl History {
             named => named?,
         };
         match client.read_tree(named.pointer.file)?.entry(INDEX) {
-            Some(Entry { node: Node::File { file, .. }, .. }) => read(client, *file),
+            Some(Entry { node: Node::File { file, .. }, .. }) => {
+                let (mut history, left_out): (History, Option<Vec<_>>) = read(client, *file)?;
+                history
+                    .runs
+                    .iter_mut()
+                    .zip(left_out.unwrap_or_default())
+                    .for_each(|(run, steps)| run.left_out = steps);
+                Ok(history)
+            }
             _ => Err(unreadable()),
         }
     }
 
     /// `round` is that of garbage collection before its first new file was stored.
     pub(super) fn save(&self, client: &Client, name: &str, round: u64) -> Result<()> {
-        let index = flow::encode(self);
+        let index =
+            flow::encode(&(self, Vec::from_iter(self.runs.iter().map(|run| &run.left_out))));
         let length = index.len() as u64;
         let mut entries = vec![file_entry(INDEX, client.put_bytes(index)?, length)];
         for run in &self.runs {
-            for step in &run.steps {
+            for step in run.all_steps() {
                 entries.push(file_entry(
                     format!("{}-{}", run.number, step.name).as_bytes(),
                     step.tasks,
@@ -189,8 +240,8 @@ impl History {
     /// Forgets the jobs that no kept run has, and the temporary ones that the newest lacks. Returns true if any
     /// has gone. One that an unfinished job still reads stays known, for the next time.
     pub(super) fn forget_unused(&mut self, client: &Client) -> Result<bool> {
-        let newest = BTreeSet::from_iter(self.runs.iter().take(1).flat_map(Run::jobs));
-        let kept = BTreeSet::from_iter(self.runs.iter().flat_map(Run::jobs));
+        let newest = BTreeSet::from_iter(self.runs.iter().take(1).flat_map(Run::all_jobs));
+        let kept = BTreeSet::from_iter(self.runs.iter().flat_map(Run::all_jobs));
         let count = self.jobs.len();
         for (job, known) in self.jobs.clone() {
             if newest.contains(&job) || kept.contains(&job) && !known.is_temporary {

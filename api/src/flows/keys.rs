@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use crate::flags::Submit;
 
 /// The keys that only a flow has, or that mean more there, with their JSON types.
-const OWN: [(&str, &str, &str); 27] = [
+const OWN: [(&str, &str, &str); 31] = [
     ("name", "string", "The step's name within this flow"),
     (
         "shell",
@@ -24,6 +24,8 @@ const OWN: [(&str, &str, &str); 27] = [
     ),
     ("up-to", "integer string", "The most files of one earlier task for each-file [default: 1000]"),
     ("rows", "string", "Take the rows of this step, without those that it skips"),
+    ("where", "object", "Keep the rows whose columns have these values, or any member of a list"),
+    ("where-not", "object", "Leave out the rows whose columns have these values"),
     ("group-by", "array string", "Keep one row for each value of these columns"),
     ("param", "object array string", "Multiply the rows by these values"),
     ("input", "object array string", "NAME=PATH, a URL, name:NAME, or job:STEP[COLUMNS]/PATTERN"),
@@ -62,6 +64,12 @@ const OWN: [(&str, &str, &str); 27] = [
     ),
     ("reuse", "boolean string", "With false, the step runs every time"),
     ("script", "string", "Run this script, with command as its arguments"),
+    (
+        "import",
+        "string",
+        "Add the steps of this file, as NAME-STEP. They get the other keys of this table",
+    ),
+    ("vars", "object", "The variables of the imported file"),
 ];
 
 /// The flags of `remuda submit` that make no sense in a flow, with what to do instead.
@@ -75,7 +83,10 @@ const REFUSED: [(&str, &str); 8] = [
     ("stdin", "write shell = \"PROGRAM <{input:NAME}\""),
     ("access", "reuse cannot compare what a task reads by itself: pass that with input"),
     ("input-paths keep-links", "leave it out"),
-    ("file wait dry-run json cluster set fresh", "it belongs on the command line"),
+    (
+        "file wait dry-run json cluster set fresh accept until graph",
+        "it belongs on the command line",
+    ),
     ("job noop", "submit such a job by itself"),
 ];
 
@@ -119,12 +130,18 @@ pub fn schema() -> Value {
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": "A flow of Remuda",
         "type": "object",
-        "required": ["flow", "job"],
+        "required": ["job"],
         "additionalProperties": false,
         "properties": {
             "flow": { "type": "string", "description": "The flow's name within this folder" },
             "keep-runs": { "type": "integer", "minimum": 1, "description": "The earlier runs whose results stay [default: 4]" },
             "vars": { "type": "object", "description": "The values of {var:NAME}, which --set changes" },
+            "defaults": {
+                "type": "object",
+                "description": "The keys of the steps that lack them",
+                "additionalProperties": false,
+                "properties": of_step(),
+            },
             "job": {
                 "type": "array",
                 "description": "The steps, each below those that it reads",

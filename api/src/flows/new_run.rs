@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::logic::jobs::Submission;
 use client::{Client, ClientError, PreparedStep, StepDecision, StepJob, StepTask, TaskList};
-use proto::flow::{self, Content, StepPlan, TaskAddress, TaskPlan};
+use proto::flow::{self, Content, InputKind, StepPlan, TaskAddress, TaskPlan};
 use proto::ids::FileId;
 use proto::ids::JobId;
 use proto::name::Pointer;
 use proto::tree::{Entry, Folder, Node};
-use template::placeholders::names;
+use template::placeholders::{fill, names};
 
-use super::history::{History, RunStep, RunTask, file_entry};
+use super::history::{History, RunStep, RunTask, StepDetails, TaskDetails, file_entry};
 use super::plan::Planner;
 use super::step::Step;
 use super::table::Role;
@@ -48,7 +48,12 @@ impl<'a> NewRun<'a> {
             // A reader that has once failed holds the old job, so new readers get a copy that can go.
             let needs_copy = step.spec.is_temporary && last_with_work > Some(position);
             let has_rows = own_rows(tasks).next().is_some();
-            if has_rows && (needs_copy || has_changed(client, step, tasks, &addresses, history)?) {
+            let has_renewals = tasks.iter().any(|task| task.renewed_trace.is_some());
+            if has_rows
+                && (needs_copy
+                    || has_renewals
+                    || has_changed(client, step, tasks, &addresses, history)?)
+            {
                 let job = client::new_job_id()?;
                 jobs.insert(position, job);
                 for (task, row) in (0..).zip(own_rows(tasks)) {
@@ -126,7 +131,7 @@ impl<'a> NewRun<'a> {
             reused.push(None);
             plan.tasks.push(flow::encode(&task));
         }
-        let plan = flow::encode(&plan);
+        let plan = flow::encode(&(plan, self.planner.project.plan_for(step)));
         let length = plan.len() as u64;
         if length > client::MEMORY_LIMIT {
             return Err(step
@@ -155,6 +160,13 @@ impl<'a> NewRun<'a> {
             job,
             rows: TaskList::of(None, rows.iter().map(line)),
             reused,
+            renewed_traces: (0..)
+                .zip(rows)
+                .filter_map(|(number, row)| {
+                    Some((number, self.tasks[position][*row].renewed_trace.clone()?))
+                })
+                .collect(),
+            needs_format_6: step.needs_format_6(),
             plan,
             files: self.client.put_folder(&folder.map_err(ClientError::from)?)?,
             followed_jobs: read_jobs
@@ -205,12 +217,68 @@ impl<'a> NewRun<'a> {
 
     fn temporary_jobs(&self) -> Vec<JobId> {
         let steps = &self.planner.graph.steps;
+        // A step that `--until` leaves out will need its inputs.
+        let waiting = steps.iter().filter(|step| !step.is_wanted).flat_map(Step::step_sources);
+        let needed = BTreeSet::from_iter(waiting.map(|source| source.step));
+        let may_go =
+            |position: usize| steps[position].spec.is_temporary && !needed.contains(&position);
         let jobs = |is_temporary| {
-            let positions = (0..steps.len())
-                .filter(|position| steps[*position].spec.is_temporary == is_temporary);
+            let positions = (0..steps.len()).filter(|position| may_go(*position) == is_temporary);
             BTreeSet::from_iter(positions.flat_map(|position| self.jobs_of(position)))
         };
         jobs(true).difference(&jobs(false)).copied().collect()
+    }
+
+    fn details(&self, position: usize) -> Result<Vec<TaskDetails>> {
+        let Planner { graph, parts, .. } = self.planner;
+        let step = &graph.steps[position];
+        let mut titles = BTreeMap::new();
+        let mut all = Vec::new();
+        for (row, task) in self.tasks[position].iter().enumerate() {
+            let mut details = TaskDetails { row_key: task.row_key, ..TaskDetails::default() };
+            if !step.gets.is_empty() {
+                details.values = self.planner.values(step, row);
+                let mut paths = Vec::new();
+                let inputs = parts.of_task(step, row, &mut |text, _| {
+                    paths.push(text.to_owned());
+                    Ok(Vec::new())
+                })?;
+                let mut paths = paths.into_iter();
+                for (input, part) in step
+                    .inputs
+                    .iter()
+                    .zip(&inputs)
+                    .flat_map(|(input, parts)| parts.iter().map(move |it| (input, it)))
+                {
+                    let what = match (&part.content, part.task) {
+                        (Content::Files(_), _) => paths.next().unwrap_or_default(),
+                        (Content::Outputs { pattern, values, .. }, Some(read))
+                            if step.piece(row).unwrap_or(0) == 0 =>
+                        {
+                            let source = &graph.steps[read.step];
+                            if source.piece(read.row).unwrap_or(0) > 0 {
+                                continue;
+                            }
+                            let columns = titles
+                                .entry(read.step)
+                                .or_insert_with(|| parts.title_columns(source));
+                            let pattern = fill(pattern, |name| values.get(name).cloned());
+                            format!(
+                                "job:{}[{}]/{pattern}",
+                                source.spec.name,
+                                source.table.title(read.row, columns)
+                            )
+                        }
+                        _ => continue,
+                    };
+                    if input.rule.kind != InputKind::Included {
+                        details.inputs.push(format!("{}={what}", input.rule.name));
+                    }
+                }
+            }
+            all.push(details);
+        }
+        Ok(all)
     }
 
     pub(super) fn record(&self, position: usize) -> Result<RunStep> {
@@ -230,7 +298,14 @@ impl<'a> NewRun<'a> {
                 .filter_map(|name| Some((name.to_string(), step.value(row, name)?)))
                 .collect(),
         });
-        let tasks = flow::encode(&Vec::from_iter(tasks));
+        let (terms, _) = self.planner.terms(position);
+        let details = StepDetails {
+            command: step.spec.written_command(),
+            step_key: terms.step_key,
+            included: terms.included,
+            tasks: self.details(position)?,
+        };
+        let tasks = flow::encode(&(Vec::from_iter(tasks), details));
         Ok(RunStep {
             name: step.spec.name.clone(),
             jobs: self.jobs_of(position).into_iter().collect(),
@@ -238,7 +313,7 @@ impl<'a> NewRun<'a> {
             is_fresh: self.planner.fresh.contains(&step.spec.name),
             may_skip: step.may_skip,
             skip_codes: step.spec.skip_codes.clone(),
-            has_pieces: step.piece(0).is_some(),
+            has_pieces: step.has_pieces(),
             gets: step.gets.clone(),
             tasks_length: tasks.len() as u64,
             tasks: self.client.put_bytes(tasks)?,

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use proto::sentence::Sentence;
-use template::placeholders::Values;
 use toml::{Table, Value};
 
 use super::keys;
+use super::variables::{Variables, joined, text_of};
 use crate::command::{Command, Role, Start};
 use crate::error::{Error, Result};
 use crate::flags::Submit;
-use crate::flags::file::{scalar, words};
+use crate::flags::file::words;
 use crate::front_end::FrontEnd;
 use crate::rows::with_path_of_file;
 
@@ -20,18 +21,22 @@ const NAME_BYTES: usize = 50;
 
 const SHELL: [&str; 5] = ["bash", "-eu", "-o", "pipefail", "-c"];
 
-/// A table of the file.
-#[derive(Debug)]
+/// A table of a file.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
-    pub(super) file: String,
     pub(super) table: Table,
-    pub(super) lines: BTreeMap<String, usize>,
+    /// The line and the file of each key. The empty key has those of the table.
+    places: BTreeMap<String, String>,
 }
 
 #[derive(Debug)]
 pub(super) struct StepSpec {
     pub(super) name: String,
     pub(super) keys: Keys,
+    /// Those of its own file.
+    pub(super) variables: Arc<Variables>,
+    /// What to put before the name of another step to find it, the innermost import first.
+    pub(super) prefixes: Vec<String>,
     /// The program and its arguments.
     pub(super) words: Vec<String>,
     /// Its job, without tasks and inputs.
@@ -62,10 +67,39 @@ pub(super) fn tidy(path: &str) -> String {
 }
 
 impl Keys {
+    pub(super) fn new(table: Table, file: &str, lines: &BTreeMap<String, usize>) -> Keys {
+        let first = (String::new(), *lines.values().min().unwrap_or(&1));
+        let lines = lines.clone().into_iter().chain([first]);
+        Keys {
+            table,
+            places: lines.map(|(key, line)| (key, format!("line {line} of {file}"))).collect(),
+        }
+    }
+
+    /// Adds the keys that it lacks, and the variables of `env` that it lacks.
+    pub(super) fn inherit(&mut self, lower: &Keys) -> Result<()> {
+        if self.has("env") && lower.has("env") {
+            let name_of = |text: &String| text.split('=').next().map(str::to_owned);
+            let own = self.list("env")?;
+            let mut all = lower.list("env")?;
+            all.retain(|text| own.iter().all(|other| name_of(other) != name_of(text)));
+            all.extend(own);
+            self.table.insert("env".to_owned(), all.into());
+        }
+        for (key, value) in &lower.table {
+            if !self.has(key) {
+                self.table.insert(key.clone(), value.clone());
+                self.places.extend(lower.places.get(key).map(|place| (key.clone(), place.clone())));
+            }
+        }
+        Ok(())
+    }
+
     /// Adds the line of a key to an error, or else the table's first.
     pub(super) fn locate(&self, key: &str, error: Error) -> Error {
-        let line = self.lines.get(key).or(self.lines.values().min()).unwrap_or(&1);
-        error.verbatim().within(&format!("line {line} of {}", self.file))
+        error
+            .verbatim()
+            .within(self.places.get(key).or(self.places.get("")).map_or("", String::as_str))
     }
 
     pub(super) fn wrong(&self, key: &str, text: impl Into<Sentence>) -> Error {
@@ -77,8 +111,7 @@ impl Keys {
     }
 
     fn text_of(&self, key: &str, value: &Value) -> Result<String> {
-        scalar(value)
-            .or(value.as_bool().map(|flag| flag.to_string()))
+        text_of(value)
             .ok_or_else(|| self.wrong(key, format!("{key} takes texts or numbers, not {value}")))
     }
 
@@ -97,25 +130,35 @@ impl Keys {
         }
     }
 
+    /// Returns the table at a key, which is empty if that is absent.
+    pub(super) fn inner(&self, key: &str) -> Result<Table> {
+        match self.table.get(key) {
+            None => Ok(Table::new()),
+            Some(Value::Table(table)) => Ok(table.clone()),
+            Some(_) => Err(self.wrong(key, format!("{key} is a table, such as {{ a = \"b\" }}"))),
+        }
+    }
+
+    /// Returns each name in a table with its one or several values.
+    pub(super) fn choices(&self, key: &str) -> Result<Vec<(String, Vec<String>)>> {
+        let choice = |(name, value): (String, Value)| {
+            let members = value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice);
+            Ok((
+                name,
+                members.iter().map(|member| self.text_of(key, member)).collect::<Result<_>>()?,
+            ))
+        };
+        self.inner(key)?.into_iter().map(choice).collect()
+    }
+
     /// A list in the table becomes one text, as `--param` reads it.
     pub(super) fn pairs(&self, key: &str) -> Result<Vec<(String, String)>> {
-        let Some(value) = self.table.get(key) else { return Ok(Vec::new()) };
-        let table = value
-            .as_table()
-            .ok_or_else(|| self.wrong(key, format!("{key} is a table, such as {{ a = \"b\" }}")))?;
-        let mut pairs = Vec::new();
-        for (name, value) in table {
-            let text = match value {
-                Value::Array(all) => {
-                    let escaped =
-                        all.iter().map(|value| Ok(self.text_of(key, value)?.replace(',', "\\,")));
-                    escaped.collect::<Result<Vec<_>>>()?.join(",")
-                }
-                value => self.text_of(key, value)?,
-            };
-            pairs.push((name.clone(), text));
-        }
-        Ok(pairs)
+        let table = self.inner(key)?;
+        let pair = |(name, members): (String, Vec<String>)| {
+            let text = if table[&name].is_array() { joined(&members) } else { members.concat() };
+            (name, text)
+        };
+        Ok(self.choices(key)?.into_iter().map(pair).collect())
     }
 
     pub(super) fn count(&self, key: &str) -> Result<Option<u32>> {
@@ -134,25 +177,29 @@ impl Keys {
             .map_err(|_| self.wrong(key, format!("{key} is true or false, not {text:?}")))
     }
 
-    fn condition(&self, key: &str, variables: &Values) -> Result<Option<bool>> {
+    fn condition(&self, key: &str, variables: &Variables) -> Result<Option<bool>> {
         if !self.table.get(key).is_some_and(Value::is_table) {
             return self.flag(key);
         }
         let mut holds = true;
-        for (name, wanted) in self.pairs(key)? {
-            let value = variables.get(&format!("var:{name}"));
-            holds &= *value
-                .ok_or_else(|| self.wrong(key, format!("{name:?} is not among the [vars]")))?
-                == wanted;
+        for (name, wanted) in self.choices(key)? {
+            let variable = variables
+                .named(&name)
+                .ok_or_else(|| self.wrong(key, format!("{name:?} is not among the [vars]")))?;
+            holds &= variable.members().iter().any(|member| wanted.contains(member));
         }
         Ok(Some(holds))
+    }
+
+    /// Returns what `when` and `unless` say.
+    pub(super) fn is_on(&self, variables: &Variables) -> Result<bool> {
+        Ok(self.condition("when", variables)?.unwrap_or(true)
+            & !self.condition("unless", variables)?.unwrap_or(false))
     }
 }
 
 impl StepSpec {
-    pub(super) fn read(keys: Keys, folder: &Path, variables: &Values) -> Result<StepSpec> {
-        let name = keys.text("name")?.ok_or_else(|| keys.wrong("name", "the step has no name"))?;
-        check_name(&name).map_err(|error| keys.locate("name", error))?;
+    pub(super) fn read(name: String, keys: Keys, is_on: bool, folder: &Path) -> Result<StepSpec> {
         let mut skips = keys.list("skip-on")?;
         let skips_failures = skips.extract_if(.., |text| text == "failure").count() > 0;
         let skip_codes: Option<_> = skips
@@ -171,8 +218,9 @@ impl StepSpec {
                 keys.wrong("skip-on", "skip-on takes exit codes from 1 to 255, and \"failure\"")
             })?,
             skips_failures,
-            is_on: keys.condition("when", variables)?.unwrap_or(true)
-                & !keys.condition("unless", variables)?.unwrap_or(false),
+            is_on,
+            variables: Arc::default(),
+            prefixes: Vec::new(),
             is_temporary: keys.flag("temporary")?.unwrap_or(false),
             reuses: keys.flag("reuse")?.unwrap_or(true),
             links_inputs: keys.flag("link-inputs")?.unwrap_or(false),
@@ -190,6 +238,14 @@ impl StepSpec {
     /// Returns the key that has its command.
     pub(super) fn command_key(&self) -> &'static str {
         ["shell", "command"].into_iter().find(|key| self.keys.has(key)).unwrap_or("script")
+    }
+
+    /// Returns its command as the file has it.
+    pub(super) fn written_command(&self) -> String {
+        let shell = self.keys.table.get("shell").and_then(Value::as_str).map(str::to_owned);
+        shell.unwrap_or_else(|| {
+            Vec::from_iter(self.words.iter().map(|word| node::text::quoted(word))).join(" ")
+        })
     }
 
     /// Returns the texts in braces in its arguments.
@@ -246,7 +302,7 @@ impl StepSpec {
                 "in a flow, the #REMUDA lines of a script cannot give tasks or inputs",
             ));
         }
-        // This makes the scripts at its absolute paths count.
+        // This makes workers record what its tasks read.
         command.reuse();
         Ok(command)
     }

@@ -1,9 +1,10 @@
 //! A step with its rows, and with all that it names resolved.
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use proto::flow::{InputRule, SearchPath};
+use proto::flow::{InputKind, InputRule, SearchPath};
 use serde::{Deserialize, Serialize};
 
 use super::spec::StepSpec;
@@ -14,10 +15,12 @@ use crate::error::{Error, Result};
 pub(super) struct Step {
     pub(super) spec: StepSpec,
     pub(super) table: Arc<Table>,
-    /// Its rows before `group-by` and `param`.
+    /// Its rows before `where`, `group-by` and `param`.
     pub(super) base: Arc<Table>,
     /// The step from which it has those.
     pub(super) parent: Option<usize>,
+    /// With `where` or `where-not`, the rows of `base` that stay.
+    pub(super) selected: Option<Vec<usize>>,
     /// With `group-by`, the rows of `base` in each group.
     pub(super) groups: Option<Vec<Vec<usize>>>,
     /// The columns that are known only at run time.
@@ -32,6 +35,10 @@ pub(super) struct Step {
     /// True if reuse compares the times of the project's files even without a makefile.
     pub(super) needs_times: bool,
     pub(super) search_path: SearchPath,
+    /// See [`proto::flow::ProjectPlan::program`].
+    pub(super) program: Option<PathBuf>,
+    /// False if `--until` leaves it out.
+    pub(super) is_wanted: bool,
 }
 
 #[derive(Debug)]
@@ -72,9 +79,25 @@ pub(super) struct Get {
 impl Step {
     /// Returns the rows of `base` from which a row comes.
     pub(super) fn members(&self, row: usize) -> Vec<usize> {
-        let group_count = self.groups.as_ref().map_or(self.base.rows.len(), Vec::len);
+        let selected_count = self.selected.as_ref().map_or(self.base.rows.len(), Vec::len);
+        let group_count = self.groups.as_ref().map_or(selected_count, Vec::len);
         let group = row / (self.table.rows.len() / group_count);
-        self.groups.as_ref().map_or(vec![group], |groups| groups[group].clone())
+        match (&self.groups, &self.selected) {
+            (Some(groups), _) => groups[group].clone(),
+            (None, Some(selected)) => vec![selected[group]],
+            (None, None) => vec![group],
+        }
+    }
+
+    /// Returns true if this run has its tasks.
+    pub(super) fn runs(&self) -> bool {
+        self.spec.is_on && self.is_wanted
+    }
+
+    /// Returns the files and folders of the project that it gets.
+    pub(super) fn included(&self) -> impl Iterator<Item = &Path> {
+        let included = self.inputs.iter().filter(|input| input.rule.kind == InputKind::Included);
+        included.map(|input| Path::new(&input.rule.name))
     }
 
     /// Returns the value of a column, unless only the workers will know it.

@@ -1,10 +1,13 @@
 //! Checks a flow, and makes a run of it: at most one new job for each step.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use client::logic::jobs::Submission;
-use client::{Client, Code, Notes, PreparedStep, StepDecision, StepTask};
+use client::reads::{Patience, ReadCheck};
+use client::{Client, Code, Notes, PreparedStep, RunReason, StepDecision, StepTask};
 use proto::description::ALL_CPUS;
+use proto::mirror::RawPath;
 use serde::Serialize;
 
 use super::earlier::read_earlier;
@@ -17,6 +20,7 @@ use super::new_run::NewRun;
 use super::parts::{Headers, Parts};
 use super::plan::Planner;
 use super::project::Project;
+use super::project_files::ProjectFiles;
 use super::request::FlowFile;
 use super::run::FlowRun;
 use super::step::Step;
@@ -36,9 +40,12 @@ pub struct CheckedFlow {
     pub project: Project,
     graph: Graph,
     files: NamedFiles,
-    /// Those of the steps that are on, by their positions.
+    /// Those of the steps that run, by their positions.
     templates: BTreeMap<usize, CheckedCommand>,
     fresh: Vec<String>,
+    accepted: BTreeSet<usize>,
+    /// See [`check_paths`].
+    fetched: BTreeSet<PathBuf>,
 }
 
 /// What a submission does with the tasks of one step.
@@ -59,6 +66,10 @@ pub struct PlannedStep {
     pub is_dynamic: bool,
     /// The first rows that run.
     pub examples: Vec<String>,
+    /// Why tasks run, the most frequent reason first, such as `2 changed (/usr/bin/bwa)`.
+    pub reasons: Vec<String>,
+    /// True if they may be reused after all, because no worker has compared what they or earlier ones have read.
+    pub is_uncertain: bool,
 }
 
 /// # Flows
@@ -80,12 +91,21 @@ impl Cluster {
 impl CheckedFlow {
     /// Reads the file and its sheets, and looks for every local input.
     pub fn of(file: &FlowFile) -> Result<CheckedFlow> {
-        let graph = Graph::of(FlowSpec::read(file)?)?;
+        let mut graph = Graph::of(FlowSpec::read(file)?)?;
+        graph.cut_after(&file.until)?;
+        let mut accepted = BTreeSet::new();
+        for name in &file.accepted {
+            accepted.extend(if name.is_empty() {
+                (0..graph.steps.len()).collect()
+            } else {
+                graph.named(name)?
+            });
+        }
         let project = Project::of_file(&file.path)?;
         let parts = Parts::of(&graph, &Headers::new());
         let mut files = NamedFiles::default();
         let mut templates = BTreeMap::new();
-        for (position, step) in graph.steps.iter().enumerate().filter(|(_, step)| step.spec.is_on) {
+        for (position, step) in graph.steps.iter().enumerate().filter(|(_, step)| step.runs()) {
             let spec = &step.spec;
             for row in 0..step.table.rows.len() {
                 parts.of_task(step, row, &mut |text, is_optional| {
@@ -109,7 +129,7 @@ impl CheckedFlow {
                 checked.map_err(|error| spec.keys.locate(spec.command_key(), error))?,
             );
         }
-        check_paths(&graph)?;
+        let fetched = check_paths(&graph)?;
         for text in &file.fresh {
             if !graph
                 .steps
@@ -121,7 +141,21 @@ impl CheckedFlow {
                 )));
             }
         }
-        Ok(CheckedFlow { project, graph, files, templates, fresh: file.fresh.clone() })
+        Ok(CheckedFlow {
+            project,
+            graph,
+            files,
+            templates,
+            fresh: file.fresh.clone(),
+            accepted,
+            fetched,
+        })
+    }
+
+    /// Returns its steps in the language of Graphviz.
+    #[must_use]
+    pub fn dot(&self) -> String {
+        super::drawing::dot(&self.graph)
     }
 
     /// Returns the largest number of CPUs that a step asks for, in thousandths.
@@ -134,9 +168,23 @@ impl CheckedFlow {
     /// See [`Cluster::plan_flow`].
     pub fn plan(&self, cluster: &Cluster, watcher: &mut dyn Watcher) -> Result<Vec<PlannedStep>> {
         self.refuse_runs_of_another(cluster)?;
-        let (planner, _) = self.store(cluster, &cluster.client().rehearsing(), watcher)?;
+        let client = &cluster.client().rehearsing();
+        let (planner, _) = self.store(cluster, client, watcher)?;
         let history = History::load(cluster.client(), &self.project.stored_name())?;
-        Ok(summary(&planner, &planner.decide(read_earlier(cluster, &history, BTreeSet::new())?)?))
+        let mut reads = self.read_check(client, Patience::Short);
+        let tasks = planner
+            .decide(read_earlier(cluster, &history, BTreeSet::new(), &mut reads)?, &mut reads)?;
+        reads.take_gaps().into_iter().for_each(|text| watcher.note(Code::NotCompared, text.into()));
+        Ok(summary(&planner, &tasks))
+    }
+
+    fn read_check<'a>(&self, client: &Client, patience: Patience<'a>) -> ReadCheck<'a> {
+        let mut reads = ReadCheck::new(client, patience);
+        // A task that lists the project's own folder, as Python does, must not run again for the results there.
+        for path in self.fetched.iter().flat_map(|path| path.ancestors()) {
+            reads.add_made(RawPath(self.project.folder.join(path)));
+        }
+        reads
     }
 
     /// See [`Cluster::submit_flow`].
@@ -155,24 +203,28 @@ impl CheckedFlow {
         let mut has_missed_job = false;
         for _ in 0..PLANS {
             let mut history = History::load(client, &self.project.stored_name())?;
-            let sent = read_earlier(cluster, &history, lost.clone()).and_then(|earlier| {
-                let run = NewRun::of(client, &planner, planner.decide(earlier)?, &history)?;
-                let Some(prepared) = run.prepare(&templates, &mut lost)? else { return Ok(None) };
-                history.first_headers.clone_from(&planner.parts.first_headers);
-                self.send(&run, prepared, &mut history, round)?;
-                Ok(Some(summary(&planner, &run.tasks)))
-            });
+            let mut tell = |text: &str| watcher.note(Code::Progress, text.to_owned().into());
+            let mut reads = self.read_check(client, Patience::Endless(&mut tell));
+            let sent =
+                read_earlier(cluster, &history, lost.clone(), &mut reads).and_then(|earlier| {
+                    let run = NewRun::of(
+                        client,
+                        &planner,
+                        planner.decide(earlier, &mut reads)?,
+                        &history,
+                    )?;
+                    let Some(prepared) = run.prepare(&templates, &mut lost)? else {
+                        return Ok(None);
+                    };
+                    history.first_headers.clone_from(&planner.parts.first_headers);
+                    self.send(&run, prepared, &mut history, round)?;
+                    Ok(Some(summary(&planner, &run.tasks)))
+                });
+            let gaps = reads.take_gaps();
+            drop(reads);
             match sent {
                 Ok(Some(steps)) => {
-                    for ((position, template), _) in
-                        self.templates.iter().zip(&steps).filter(|(_, step)| step.reused > 0)
-                    {
-                        let shared = self.files.shared_by(&self.graph.steps[*position]);
-                        let caveat = template.job.caveat(&shared);
-                        if let Some(text) = caveat {
-                            watcher.note(Code::NotCompared, text);
-                        }
-                    }
+                    gaps.into_iter().for_each(|text| watcher.note(Code::NotCompared, text.into()));
                     return Ok((FlowRun::last_of(cluster, &self.project, history)?, steps));
                 }
                 Ok(None) => {}
@@ -186,12 +238,12 @@ impl CheckedFlow {
         Err(Error::failed("earlier results keep getting lost").with_hint("see: remuda check"))
     }
 
-    fn store(
-        &self,
+    fn store<'a>(
+        &'a self,
         cluster: &Cluster,
-        client: &Client,
+        client: &'a Client,
         watcher: &mut dyn Watcher,
-    ) -> Result<(Planner<'_>, BTreeMap<usize, Submission>)> {
+    ) -> Result<(Planner<'a>, BTreeMap<usize, Submission>)> {
         // The other notes of a template are about tasks and inputs, which it lacks.
         let of_templates = self.templates.values().flat_map(|template| template.notes.coded());
         let notes =
@@ -206,9 +258,10 @@ impl CheckedFlow {
             watcher,
         )?;
         let templates = BTreeMap::from_iter(self.templates.keys().copied().zip(stored));
-        let mut fingerprints = BTreeMap::new();
+        let mut described = BTreeMap::new();
         for (position, template) in &templates {
-            fingerprints.insert(*position, client.fingerprint_of_template(template)?);
+            let description = client.description_of(template)?.description;
+            described.insert(*position, (client.fingerprint_of_template(template)?, description));
         }
         let files = self.files.store(cluster, client, &self.graph.steps, watcher)?;
         let history = History::load(cluster.client(), &self.project.stored_name())?;
@@ -217,8 +270,10 @@ impl CheckedFlow {
                 graph: &self.graph,
                 parts: Parts::of(&self.graph, &history.first_headers),
                 files,
-                fingerprints,
+                project: ProjectFiles::new(&self.graph, client, &self.fetched),
+                templates: described,
                 fresh: &self.fresh,
+                accepted: &self.accepted,
             },
             templates,
         ))
@@ -256,8 +311,15 @@ impl CheckedFlow {
         let name = self.project.stored_name();
         let steps =
             self.templates.keys().map(|position| run.record(*position)).collect::<Result<_>>()?;
+        let unwanted = Vec::from_iter(
+            self.graph.steps.iter().filter(|step| !step.is_wanted).map(|step| &step.spec.name),
+        );
+        let last_steps =
+            history.runs.first().map_or(Vec::new(), |last| last.all_steps().cloned().collect());
+        let left_out = last_steps.into_iter().filter(|step| unwanted.contains(&&step.name));
+        let left_out = if unwanted.is_empty() { None } else { Some(left_out.collect()) };
         let mut record =
-            Run { number: history.runs.first().map_or(1, |last| last.number + 1), steps };
+            Run { number: history.runs.first().map_or(1, |last| last.number + 1), steps, left_out };
         // An unchanged flow must not push earlier runs out.
         if history.runs.first().is_some_and(|last| last.jobs().eq(record.jobs())) {
             let last = history.runs.remove(0);
@@ -302,9 +364,9 @@ impl CheckedFlow {
 
 fn summary(planner: &Planner<'_>, tasks: &[Vec<StepTask>]) -> Vec<PlannedStep> {
     let mut all = Vec::new();
-    for (step, tasks) in planner.graph.steps.iter().zip(tasks).filter(|(step, _)| step.spec.is_on) {
+    for (step, tasks) in planner.graph.steps.iter().zip(tasks).filter(|(step, _)| step.runs()) {
         let titles = planner.parts.title_columns(step);
-        let is_dynamic = step.piece(0).is_some();
+        let is_dynamic = step.has_pieces();
         let mut planned = PlannedStep {
             name: step.spec.name.clone(),
             new: 0,
@@ -313,7 +375,10 @@ fn summary(planner: &Planner<'_>, tasks: &[Vec<StepTask>]) -> Vec<PlannedStep> {
             continued: 0,
             is_dynamic,
             examples: Vec::new(),
+            reasons: Vec::new(),
+            is_uncertain: false,
         };
+        let mut reasons = BTreeMap::<RunReason, (u64, &str)>::new();
         let is_further_piece = |row: &usize| {
             step.table.positions(Role::Piece).any(|column| &*step.table.rows[*row][column] != "0")
         };
@@ -326,6 +391,9 @@ fn summary(planner: &Planner<'_>, tasks: &[Vec<StepTask>]) -> Vec<PlannedStep> {
             match task.decision {
                 StepDecision::Run => {
                     planned.new += 1;
+                    if let Some((reason, example)) = &task.reason {
+                        reasons.entry(*reason).or_insert((0, example)).0 += 1;
+                    }
                     planned.resumed += u64::from(task.checkpoint.is_some());
                 }
                 StepDecision::Keep(_) => planned.continued += 1,
@@ -338,6 +406,20 @@ fn summary(planner: &Planner<'_>, tasks: &[Vec<StepTask>]) -> Vec<PlannedStep> {
                 planned.examples.push(step.table.title(row, &titles));
             }
         }
+        let is_uncertain = |name: &str| {
+            all.iter().any(|other: &PlannedStep| other.name == name && other.is_uncertain)
+        };
+        planned.is_uncertain = planned.new > 0
+            && reasons.iter().all(|(reason, (_, example))| {
+                *reason == RunReason::NotCompared
+                    || *reason == RunReason::InputToCome && is_uncertain(example)
+            });
+        let mut reasons = Vec::from_iter(reasons);
+        reasons.sort_by_key(|(_, (count, _))| std::cmp::Reverse(*count));
+        planned.reasons = reasons
+            .iter()
+            .map(|(reason, (count, example))| format!("{count} {}", reason.words(example)))
+            .collect();
         all.push(planned);
     }
     all

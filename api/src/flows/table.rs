@@ -157,6 +157,25 @@ impl Table {
         Ok((Table { columns: columns.collect(), rows }, groups))
     }
 
+    /// Returns for each row whether each of these columns has one of its values.
+    pub(super) fn matches(&self, choices: &[(String, Vec<String>)]) -> Result<Vec<bool>> {
+        let choices = choices
+            .iter()
+            .map(|(name, values)| Ok((self.require(name)?, values)))
+            .collect::<Result<Vec<_>>>()?;
+        let has_any = |row: &[Cell], (column, values): &(usize, &Vec<String>)| {
+            values.iter().any(|it| **it == *row[*column])
+        };
+        Ok(self.rows.iter().map(|row| choices.iter().all(|choice| has_any(row, choice))).collect())
+    }
+
+    pub(super) fn with_only(&self, rows: &[usize]) -> Table {
+        Table {
+            columns: self.columns.clone(),
+            rows: rows.iter().map(|row| self.rows[*row].clone()).collect(),
+        }
+    }
+
     /// Returns each row once for each value.
     pub(super) fn times(
         &self,

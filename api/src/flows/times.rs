@@ -13,7 +13,7 @@ use proto::limits::TREE_DEPTH;
 use proto::tree::ModificationTime;
 
 use super::step::Step;
-use super::unseen::{text_of_script, words_of};
+use super::words::{text_of_script, words_of};
 use crate::error::Result;
 
 /// The programs that act on the times of files.

@@ -89,9 +89,7 @@ impl Flow {
         watcher: &mut dyn Watcher,
     ) -> Result<Option<Job>> {
         let Some(command) = self.waiting.pop_front() else { return Ok(None) };
-        cluster
-            .store_and_send(command, &mut self.sent, &mut |so_far| watcher.stored(so_far))
-            .map(Some)
+        cluster.store_and_send(command, &mut self.sent, watcher).map(Some)
     }
 
     /// Submits all jobs. An error names those that were submitted before it.

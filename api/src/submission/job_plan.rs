@@ -4,13 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use client::named_files::{NamedFiles, local_start, path_of, script_at, start_of};
-use client::{FolderOptions, InputFrom, JobTasks, Links, ReuseBy, TaskList};
+use client::{FolderOptions, InputFrom, JobTasks, Links, TaskList};
 use proto::description::{
     IN_START_FOLDER, Input, InputSource, JobDescription, Labels, Lines, Noop, Options, Program,
     Runtime, Start,
 };
 use proto::ids::FileId;
-use proto::sentence::Sentence;
 
 use super::inputs::{JobInput, Origin};
 use crate::error::{Error, Result};
@@ -31,12 +30,13 @@ pub(crate) struct JobPlan {
     pub(crate) options: Options,
     pub(crate) labels: Labels,
     pub(crate) task_count: u64,
+    /// See [`client::Reuse::accepts`].
+    pub(super) accepts: bool,
     /// True if every link in a local folder stays a link.
     pub(super) keeps_links: bool,
     /// The hidden entries and keys that the copy of `--workdir` takes, and a path that it leaves out.
     pub(super) included: Vec<PathBuf>,
     pub(super) left_out: Option<Vec<u8>>,
-    pub(super) named_files: Option<NamedFiles>,
     /// The lines of a local file, once they were needed.
     pub(super) loaded: OnceLock<Arc<TaskList>>,
 }
@@ -179,27 +179,5 @@ impl JobPlan {
             .filter_map(JobInput::local_path)
             .for_each(|path| named.add_carried(path));
         self.settings.environment.extend(named.variable());
-        self.named_files = Some(named);
-    }
-
-    /// Returns a note on what tasks read outside the job, for a user who gets old results. `carried` are the local
-    /// files that they get in another way.
-    pub(crate) fn caveat(&self, carried: &[&Path]) -> Option<Sentence> {
-        let mut named = self.named_files.clone()?;
-        carried.iter().for_each(|path| named.add_carried(path));
-        if let Work::Command { arguments, .. } = &self.work
-            && self.task_count <= ReuseBy::TASKS
-        {
-            let tasks = self.tasks().ok()?;
-            let mut patterns = Vec::from_iter(arguments.iter().map(Vec::as_slice));
-            patterns.retain(|it| it.contains(&b'{'));
-            patterns.extend(named.reads_line.then_some(&b"{line}"[..]));
-            let origins = tasks.origins.iter().cloned().flatten();
-            let values = origins.map(|origin| tasks.values(origin, &self.options));
-            named.add_example(values.flat_map(|values| {
-                patterns.iter().filter_map(move |it| values.fill(it, usize::MAX))
-            }));
-        }
-        named.caveat()
     }
 }

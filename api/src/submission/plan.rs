@@ -10,8 +10,8 @@ use client::{Client, Code, InputFrom, LineIndex, Notes, ReuseBy};
 use node::text::{is_url, tidy_path};
 use proto::description::{
     self, ALL_VISIBLE, Array, CONDA_INPUT, DEFAULT_CPU_MILLI, DEFAULT_UMASK, FOR_GET_VARIABLE,
-    FullDescription, IMAGE_INPUT, IN_START_FOLDER, JobDescription, Labels, Noop, Options,
-    PROGRAM_VARIABLE, REAL_INPUTS_VARIABLE, Retry, Runtime, STDIN_INPUT, THREADS_VARIABLE,
+    FullDescription, IMAGE_INPUT, IN_START_FOLDER, JobDescription, Labels, Noop, OBSERVE_VARIABLE,
+    Options, PROGRAM_VARIABLE, REAL_INPUTS_VARIABLE, Retry, Runtime, STDIN_INPUT, THREADS_VARIABLE,
     UMASK_VARIABLE, WORKDIR_INPUT,
 };
 use proto::ids::JobId;
@@ -166,10 +166,10 @@ impl ResolvedCommand {
             options,
             labels,
             task_count: 1,
+            accepts: command.accepts,
             keeps_links: command.keeps_links,
             included: command.included.clone(),
             left_out: None,
-            named_files: None,
             loaded: OnceLock::new(),
         })
     }
@@ -292,6 +292,9 @@ impl ResolvedCommand {
     /// Makes the programs that a job names, but does not carry, a part of its content.
     fn prepare_for_reuse(&self, job: &mut JobPlan, notes: &mut Notes) -> Result<()> {
         match self.command.identity {
+            Identity::Random | Identity::Given(_) if self.command.accepts => {
+                return Err(Error::invalid(sentence!([accept, reuse], "{accept} needs {reuse}")));
+            }
             Identity::Random | Identity::Given(_) => return Ok(()),
             Identity::OfTasks(_) => self.check_reuse_of_tasks(job, notes)?,
             Identity::OfContent if matches!(self.command.start, Start::InPlace(_)) => {
@@ -300,14 +303,11 @@ impl ResolvedCommand {
                 job.settings
                     .environment
                     .extend(program.map(|it| (PROGRAM_VARIABLE.into(), it.to_string())));
-                let text = sentence!(
-                    [in_place, reuse, workdir],
-                    "with {in_place}, {reuse} compares a program that is given by its path, but no \
-                            other file of this folder; {workdir} . compares all"
-                );
-                notes.push(Code::NotCompared, [text]);
             }
             Identity::OfContent => {}
+        }
+        if !matches!(self.command.program, Program::Noop(_)) {
+            job.settings.environment.push((OBSERVE_VARIABLE.to_owned(), "1".to_owned()));
         }
         if self.command.front_end != FrontEnd::Http {
             job.count_named_scripts();

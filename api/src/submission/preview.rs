@@ -114,6 +114,7 @@ fn plan(command: &CheckedCommand, sizes: &Sizes, notes: &Notes, name_of: NameOf<
             .filter(|it| {
                 it.0 != UMASK_VARIABLE
                     && it.0 != FOR_GET_VARIABLE
+                    && it.0 != proto::description::OBSERVE_VARIABLE
                     && it.0 != proto::description::REAL_INPUTS_VARIABLE
             })
             .cloned()

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use client::logic::answers::JobSummary;
+use client::reads::Patience;
 use client::{ClientError, Code, EarlierJobs, Notes, ReusePlan};
 use node::display::{format_bytes, span};
 use proto::description::{DEFAULT_CPU_MILLI, Options};
@@ -17,6 +18,7 @@ use crate::blocking::{Cluster, Job};
 use crate::error::{ErrorKind, Result};
 use crate::front_end::FrontEnd;
 use crate::options::Settings;
+use crate::remote::Watcher;
 use crate::requests::transfer::Transferred;
 use crate::view::JobStatus;
 
@@ -35,11 +37,29 @@ impl SentSteps {
     }
 }
 
+/// It drops the notes about waits, which have ended when the caller gets the job.
+struct OnlyProgress<F>(F);
+
+impl<F: FnMut(Transferred)> Watcher for OnlyProgress<F> {
+    fn note(&mut self, _code: Code, _text: Sentence) {}
+
+    fn stored(&mut self, so_far: Transferred) {
+        self.0(so_far);
+    }
+}
+
 impl StoredCommand {
-    fn send(&self, earlier: &EarlierJobs) -> Result<ReusePlan, ClientError> {
+    fn send(
+        &self,
+        earlier: &EarlierJobs,
+        watcher: &mut dyn Watcher,
+    ) -> Result<ReusePlan, ClientError> {
         let StoredCommand { client, submission, reuse, .. } = self;
         match reuse {
-            Some(unit) => client.submit_with_reuse(submission, unit, earlier),
+            Some(reuse) => {
+                let mut tell = |text: &str| watcher.note(Code::Progress, text.to_owned().into());
+                client.submit_with_reuse(submission, reuse, earlier, Patience::Endless(&mut tell))
+            }
             None => client.submit(submission.clone()).map(|_| ReusePlan::run_all(submission.job)),
         }
     }
@@ -51,22 +71,23 @@ impl Cluster {
     pub fn submit_checked(
         &self,
         command: CheckedCommand,
-        mut progress: impl FnMut(Transferred),
+        progress: impl FnMut(Transferred),
     ) -> Result<Job> {
-        self.store_and_send(command, &mut SentSteps::default(), &mut progress)
+        self.store_and_send(command, &mut SentSteps::default(), &mut OnlyProgress(progress))
     }
 
     pub(super) fn store_and_send(
         &self,
         mut command: CheckedCommand,
         sent: &mut SentSteps,
-        progress: &mut dyn FnMut(Transferred),
+        watcher: &mut dyn Watcher,
     ) -> Result<Job> {
         let client = self.client().reading_once(&sent.read_files);
         let mut notes;
         let plan = loop {
-            let stored = command.store(self, &client, &sent.jobs, progress)?;
-            let accepted = stored.send(&sent.results);
+            let stored =
+                command.store(self, &client, &sent.jobs, &mut |so_far| watcher.stored(so_far))?;
+            let accepted = stored.send(&sent.results, watcher);
             notes = stored.notes;
             match accepted {
                 Ok(plan) => break plan,
@@ -111,7 +132,6 @@ impl Cluster {
                 Code::NewerSecret,
                 self.client().note_of_newer_secrets(&planned.options.secrets, oldest),
             );
-            notes.push(Code::NotCompared, planned.caveat(&[]));
         }
         if let Some(equal) = plan.equal_job() {
             let job = equal.job;

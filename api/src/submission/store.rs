@@ -1,7 +1,7 @@
 //! The fourth step of a submission: imports a command's URLs and software, and uploads its files.
 
 use client::logic::jobs::Submission;
-use client::{Client, Code, InputFrom, Notes, ReuseUnit};
+use client::{Client, Code, InputFrom, Notes, Reuse, ReuseUnit};
 use proto::ids::{FileId, JobId};
 
 use super::inputs::Origin;
@@ -17,7 +17,7 @@ pub(super) struct StoredCommand {
     /// It protects those files from garbage collection until it is dropped.
     pub(super) client: Client,
     pub(super) submission: Submission,
-    pub(super) reuse: Option<ReuseUnit>,
+    pub(super) reuse: Option<Reuse>,
     pub(super) notes: Notes,
 }
 
@@ -130,13 +130,14 @@ impl CheckedCommand {
         let mut report = |so_far| progress(Transferred::of_folder(so_far));
         let (submission, remarks) = self.job.upload(&client, self.choose_uuid()?, &mut report)?;
         notes.push(Code::Upload, remarks);
-        let reuse = match self.identity {
+        let unit = match self.identity {
             Identity::Random | Identity::Given(_) => None,
             Identity::OfContent => Some(ReuseUnit::Job),
             Identity::OfTasks(by) => {
                 Some(ReuseUnit::Tasks { by, owner: cluster.owner_of(&settings.owner)? })
             }
         };
+        let reuse = unit.map(|unit| Reuse { unit, accepts: self.job.accepts });
         Ok(StoredCommand { client, submission, reuse, notes })
     }
 }

@@ -27,6 +27,9 @@ pub(crate) struct Dashboard {
     /// End when standard input ends
     #[arg(long, hide = true)]
     pub(crate) until_end_of_input: bool,
+    /// Look at the last run of this flow, also a local one; STEP then names a job, and STEP/SAMPLE a task
+    #[arg(long, value_name = "FLOW")]
+    pub(crate) file: Option<std::path::PathBuf>,
     #[command(flatten)]
     pub(crate) cluster_args: ClusterArgs,
 }
@@ -43,6 +46,9 @@ pub(crate) struct Report {
     /// Write the report to a file that any browser opens without a server
     #[arg(long, value_name = "FILE", conflicts_with = "json")]
     pub(crate) html: Option<PathBuf>,
+    /// Look at the last run of this flow, also a local one; STEP then names a job, and STEP/SAMPLE a task
+    #[arg(long, value_name = "FLOW")]
+    pub(crate) file: Option<std::path::PathBuf>,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
 }

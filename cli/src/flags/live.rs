@@ -15,8 +15,8 @@ pub(crate) struct Logs {
     /// Job (UUID or unique prefix, name, or `last`), optionally with a task index, from 0
     #[arg(default_value = "last", value_name = "JOB[/TASK]")]
     pub(crate) job: String,
-    /// Look for the job where this flow has run last
-    #[arg(long, value_name = "FLOW", requires = "job")]
+    /// Look at the last run of this flow, also a local one; STEP then names a job, and STEP/SAMPLE a task
+    #[arg(long, value_name = "FLOW")]
     pub(crate) file: Option<std::path::PathBuf>,
     /// Keep printing until the end: output of a single task as it appears, of several tasks as each
     /// one ends

@@ -5,6 +5,8 @@
 
 use std::fmt::Write;
 
+use std::ffi::OsString;
+
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, CommandFactory, Error, FromArgMatches};
 use terminal::output::style;
@@ -59,9 +61,27 @@ pub(crate) fn command() -> Command {
 
 /// Parses the arguments of this process. Prints an error or the requested help and exits if needed.
 pub(crate) fn parse() -> Flags {
-    let matches = command().try_get_matches();
+    let matches = command().try_get_matches_from(with_flag_of_flow(std::env::args_os().collect()));
     let mut matches = matches.unwrap_or_else(|error| explained(error).exit());
     Flags::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit())
+}
+
+/// Reads `remuda run flow.toml` as `remuda run --file flow.toml`. As a command, that word would take the flags
+/// behind it for its own.
+fn with_flag_of_flow(mut words: Vec<OsString>) -> Vec<OsString> {
+    let is_flow = |at: &usize| {
+        let with_flag =
+            words[..*at].iter().map(OsString::as_os_str).chain(["--file".as_ref(), &*words[*at]]);
+        words[*at].as_encoded_bytes().ends_with(b".toml")
+            && !words[..*at].iter().any(|word| word == "--file")
+            && command().try_get_matches_from(with_flag).is_ok()
+    };
+    if words.get(1).is_some_and(|word| word == "run" || word == "submit")
+        && let Some(at) = (2..words.len()).find(is_flow)
+    {
+        words.insert(at, "--file".into());
+    }
+    words
 }
 
 /// Shortens `-h`, and improves clap's errors for a value that is not UTF-8, and for a program without a preceding `--`.
@@ -124,7 +144,7 @@ fn with_advice(mut error: Error) -> Error {
 fn not_utf8() -> Option<Error> {
     let words: Vec<_> = std::env::args_os().collect();
     // Find the first such word that clap refuses on its own.
-    let lossy = |word: &std::ffi::OsString| word.to_string_lossy().into_owned();
+    let lossy = |word: &OsString| word.to_string_lossy().into_owned();
     let at = (0..words.len()).filter(|at| words[*at].to_str().is_none()).find(|at| {
         let others = words
             .iter()

@@ -13,12 +13,15 @@ use terminal::quantity::number;
                 tasks. The most important reason comes first. Nodes that do not respond \
                 are listed.")]
 pub(crate) struct Explain {
-    /// Job: UUID or unique UUID prefix, name, or `last`
+    /// Job: UUID or unique UUID prefix, name, or `last`; with --file also a fetched file, for its origin
     #[arg(default_value = "last")]
     pub(crate) job: String,
     /// Index of one task, from 0 [default: the whole job]
     #[arg(value_parser = number(0..=TASKS_PER_JOB - 1, "default: the job as a whole"))]
     pub(crate) task: Option<u64>,
+    /// Look at the last run of this flow, also a local one; STEP then names a job, and STEP/SAMPLE a task
+    #[arg(long, value_name = "FLOW")]
+    pub(crate) file: Option<std::path::PathBuf>,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
 }
@@ -45,6 +48,9 @@ pub(crate) struct DebugTask {
     /// Allow a job of another owner; its code runs as you, beside your key
     #[arg(long)]
     pub(crate) trust_owner: bool,
+    /// Look at the last run of this flow, also a local one; STEP then names a job, and STEP/SAMPLE a task
+    #[arg(long, value_name = "FLOW")]
+    pub(crate) file: Option<std::path::PathBuf>,
     #[command(flatten)]
     pub(crate) cluster_args: ClusterArgs,
 }
@@ -64,6 +70,9 @@ pub(crate) struct Accounting {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
+    /// Look at the last run of this flow, also a local one; STEP then names a job, and STEP/SAMPLE a task
+    #[arg(long, value_name = "FLOW")]
+    pub(crate) file: Option<std::path::PathBuf>,
     #[command(flatten)]
     pub(crate) cluster_args: ClusterArgs,
 }

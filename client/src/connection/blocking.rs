@@ -260,6 +260,11 @@ impl Client {
         Client { rehearsal: Some(Rehearsal::default()), ..self.with_replicas(0) }
     }
 
+    /// Returns a client that stores, although this one may only rehearse.
+    pub(crate) fn storing(&self) -> Client {
+        Client { rehearsal: None, ..self.with_replicas(0) }
+    }
+
     /// Applies the umask of this process to the permissions of downloads, as `tar` does.
     pub fn obey_umask(&mut self) {
         self.modes = Modes::Masked(crate::connection::owner::umask() as u16);

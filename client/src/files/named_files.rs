@@ -1,5 +1,5 @@
-//! Finds the absolute paths that a command names. A job does not carry what is there, so reuse must look
-//! at it here, and say what it cannot compare.
+//! Finds the programs that a command names by absolute paths. They count for reuse at once, because a task that
+//! still runs has no trace yet.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -9,13 +9,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use node::text::first_few;
 use proto::description::{
     IN_START_FOLDER, JobDescription, Labels, Options, Program, Runtime, SCRIPTS_VARIABLE, Start,
 };
 use proto::ids::FileId;
-use proto::sentence;
-use proto::sentence::Sentence;
 use template::substitute;
 
 use crate::files::source::plan_file;
@@ -23,17 +20,11 @@ use crate::files::source::plan_file;
 const SCRIPT_EXTENSIONS: [&str; 11] =
     ["py", "sh", "bash", "R", "r", "pl", "pm", "rb", "jl", "js", "awk"];
 
-const SETTINGS_EXTENSIONS: [&str; 8] =
-    ["yaml", "yml", "json", "toml", "ini", "cfg", "conf", "config"];
-
 /// The files in these folders differ from machine to machine.
 const OF_THE_SYSTEM: [&str; 8] = ["/usr", "/bin", "/sbin", "/lib", "/etc", "/dev", "/proc", "/sys"];
 
 /// The bytes of a script in which paths and variables are looked for.
 pub const SCRIPT_BYTES: u64 = 1 << 20;
-
-/// The most arguments of single tasks whose paths are looked up on this machine.
-const SEARCHED_ARGUMENTS: usize = 100_000;
 
 /// The variables with a task's number.
 pub const NUMBERS: [&str; 2] = ["REMUDA_INDEX", "REMUDA_TASK"];
@@ -47,10 +38,6 @@ pub struct NamedFiles {
     read: BTreeSet<PathBuf>,
     /// The programs and scripts at absolute paths, which count.
     programs: BTreeSet<PathBuf>,
-    /// All absolute paths.
-    outside: BTreeSet<PathBuf>,
-    /// True if the command or a script has `REMUDA_LINE`.
-    pub reads_line: bool,
 }
 
 /// Reads the program of a job that runs in a local folder. An earlier job may still have to make it.
@@ -83,33 +70,11 @@ impl NamedFiles {
         all
     }
 
-    /// Adds the paths that a local script or file of settings names, although the job carries that file itself.
+    /// Adds the programs that a local script names, although the job carries that script itself.
     pub fn add_carried(&mut self, path: &Path) {
-        let has_settings =
-            path.extension().is_some_and(|it| SETTINGS_EXTENSIONS.iter().any(|known| it == *known));
         if is_script(path) && self.read.insert(path.to_owned()) {
             self.add_script(&start_of(path, SCRIPT_BYTES));
-        } else if has_settings && self.read.insert(path.to_owned()) {
-            // Programs among them do not count, or jobs of earlier releases would no longer be found.
-            let mut found = NamedFiles::default();
-            found.add_words(&start_of(path, SCRIPT_BYTES));
-            self.outside.extend(found.outside);
         }
-    }
-
-    /// Adds the first paths that the arguments of single tasks name. They do not count, because the
-    /// other tasks name others.
-    pub fn add_example(&mut self, arguments: impl Iterator<Item = Vec<u8>>) {
-        let may_be_absolute =
-            |text: &Vec<u8>| words(text).any(|it| it.contains(&b'/') && b"/~$-".contains(&it[0]));
-        let mut found = NamedFiles::default();
-        for argument in arguments.filter(may_be_absolute).take(SEARCHED_ARGUMENTS) {
-            found.add_words(&argument);
-            if !found.outside.is_subset(&self.outside) {
-                break;
-            }
-        }
-        self.outside.extend(found.outside);
     }
 
     /// Returns true if one of the scripts has this word.
@@ -125,7 +90,6 @@ impl NamedFiles {
 
     /// Reads a text roughly as a shell would.
     fn add_words(&mut self, text: &[u8]) {
-        self.reads_line |= has(text, "REMUDA_LINE");
         let home = [std::env::var_os("HOME").unwrap_or_default().as_bytes(), b"/"].concat();
         let homes = ["~/", "$HOME/", "${HOME}/"].map(|it| (it, &home[..]));
         let text = substitute(text, &homes, usize::MAX).unwrap_or_default();
@@ -159,12 +123,9 @@ impl NamedFiles {
             }
             return;
         }
-        // A word such as `/end/` is more often a pattern of sed or awk.
-        let is_known = |it: &Path| it.parent().is_some() && it != Path::new("/tmp") && it.exists();
-        if OF_THE_SYSTEM.iter().any(|it| path.starts_with(it)) || !path.ancestors().any(is_known) {
+        if OF_THE_SYSTEM.iter().any(|it| path.starts_with(it)) {
             return;
         }
-        self.outside.insert(path.to_owned());
         if is_script(path) || start_of(path, 4) == b"\x7fELF" {
             self.programs.insert(path.to_owned());
             self.add_carried(path);
@@ -182,19 +143,6 @@ impl NamedFiles {
         };
         let states = Vec::from_iter(self.programs.iter().filter_map(state));
         (!states.is_empty()).then(|| (SCRIPTS_VARIABLE.to_owned(), states.join(" ")))
-    }
-
-    /// Returns the note for a user who gets old results.
-    pub fn caveat(&self) -> Option<Sentence> {
-        let paths = Vec::from_iter(self.outside.iter().map(|it| it.display().to_string()));
-        (!paths.is_empty()).then(|| {
-            sentence!(
-                [input, workdir],
-                "the tasks use {}, outside the job. Of such files, only the scripts and programs that the \
-                 command names are compared; {input} and {workdir} compare all",
-                first_few(paths)
-            )
-        })
     }
 }
 
@@ -256,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_text_names_programs_and_other_paths() {
+    fn a_shell_text_names_programs() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path().display().to_string();
         let outer = format!("#!{root}/elf\n{root}/a.py {root}/outer");
@@ -265,14 +213,14 @@ mod tests {
         {
             std::fs::write(folder.path().join(name), text).unwrap();
         }
-        for (text, programs, others) in [
-            ("python3 @/a.py|sort;@/elf", "@/a.py @/elf", ""),
-            ("python3 '@/a b.py' <@/data", "@/a b.py", "@/a @/data"),
-            ("x=$(@/elf --in=@/data); ${S:-@/a.py}", "@/a.py @/elf", "@/data"),
-            ("cd -- @ && python3 a.py >> data", "@/a.py", "@"),
-            ("cat @/*.txt @/{m}.py", "", "@/"),
-            ("echo 2>@/data; /bin/sh a.py; sed /end/d /tmp/none-such", "", ""),
-            ("sh outer", "@/a.py @/outer", ""),
+        for (text, programs) in [
+            ("python3 @/a.py|sort;@/elf", "@/a.py @/elf"),
+            ("python3 '@/a b.py' <@/data", "@/a b.py"),
+            ("x=$(@/elf --in=@/data); ${S:-@/a.py}", "@/a.py @/elf"),
+            ("cd -- @ && python3 a.py >> data", "@/a.py"),
+            ("cat @/*.txt @/{m}.py", ""),
+            ("echo 2>@/data; /bin/sh a.py; sed /end/d /tmp/none-such", ""),
+            ("sh outer", "@/a.py @/outer"),
         ] {
             let mut found = NamedFiles { start: Some(folder.path().into()), ..Default::default() };
             found.add_words(text.replace('@', &root).as_bytes());
@@ -281,8 +229,7 @@ mod tests {
                     .join(" ")
                     .replace(&root, "@")
             };
-            let rest = &found.outside - &found.programs;
-            assert_eq!([shown(&found.programs), shown(&rest)], [programs, others], "{text}");
+            assert_eq!(shown(&found.programs), programs, "{text}");
         }
     }
 }

@@ -274,11 +274,13 @@ pub enum RunReason {
     StartedBeforeDependency,
     Lost,
     Scattered,
+    Unobserved,
+    NotCompared,
 }
 
 impl RunReason {
     /// The code of each, and the words that follow a number of such tasks. `EXAMPLE` is filled in.
-    pub const ALL: [(&str, &str); 10] = [
+    pub const ALL: [(&str, &str); 12] = [
         ("new", "new"),
         ("failed", "failed before"),
         ("unfinished", "not finished before"),
@@ -289,6 +291,8 @@ impl RunReason {
         ("started_before_dependency", "that started before a job that they wait for was done"),
         ("lost", "whose old results are lost or cut"),
         ("scattered", "too scattered to be reused"),
+        ("unobserved", "whose reads were not recorded (--accept keeps such results)"),
+        ("not_compared", "that may run, unless a worker finds their reads unchanged"),
     ];
 
     #[must_use]
@@ -297,7 +301,8 @@ impl RunReason {
         name
     }
 
-    pub(crate) fn words(self, example: &str) -> String {
+    #[must_use]
+    pub fn words(self, example: &str) -> String {
         let (_, words) = RunReason::ALL[self as usize];
         words.replace("EXAMPLE", example)
     }

@@ -88,17 +88,13 @@ pub(crate) fn accepted(section: &Section<'_>, counts: impl Fn(u64) -> bool) -> V
 }
 
 /// Returns the outputs of all tasks in these sections, whether or not the masters accepted them.
-pub(crate) fn all_outputs(sections: &[Section<'_>]) -> Vec<TaskOutputs> {
-    as_written(all_with_notices(sections))
-}
-
 pub(crate) fn all_with_notices(sections: &[Section<'_>]) -> Vec<TaskOutputs> {
     sections.iter().flat_map(|it| accepted(it, |_| true)).collect()
 }
 
-/// Returns stored outputs without the workers' notices.
+/// Returns stored outputs without the workers' notices and traces.
 pub(crate) fn as_written(mut tasks: Vec<TaskOutputs>) -> Vec<TaskOutputs> {
-    tasks.iter_mut().for_each(|task| task.outputs.retain(|it| !it.is_notices()));
+    tasks.iter_mut().for_each(|task| task.outputs.retain(|it| !it.is_notices() && !it.is_trace()));
     tasks.retain(|task| !task.outputs.is_empty());
     tasks
 }

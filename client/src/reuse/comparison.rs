@@ -11,6 +11,7 @@ use super::fingerprint::Fingerprint;
 use super::plan::{Decision, TaskPlan};
 use crate::logic::whole::WholeJob;
 use crate::notes::RunReason;
+use crate::reads::Judgement;
 
 /// The fingerprint of each task's row or call, with the task, in the order of the fingerprints.
 pub(super) struct Rows(Vec<(Fingerprint, u32)>);
@@ -115,6 +116,19 @@ impl Comparison {
                 self.plan.examples.entry(reason).or_insert_with(|| example.to_owned());
             }
         }
+    }
+
+    /// Returns true if the new task of a pair may have the old one's result, for all that this has read.
+    pub(super) fn follow(&mut self, pair: Pair, judgement: Judgement) -> bool {
+        match judgement {
+            Judgement::Keep => {}
+            Judgement::KeepWith(trace) => _ = self.plan.renewed_traces.insert(pair.new, trace),
+            Judgement::Run(reason, example) => {
+                self.refuse(&[pair], reason, &example);
+                return false;
+            }
+        }
+        true
     }
 
     /// Gives tasks the results of the old job at place `source`.

@@ -95,6 +95,13 @@ impl Client {
             Ok(())
         }))?;
         results.sort_unstable_by_key(|result| result.task);
+        for result in &mut results {
+            if let Some(renewed) = plan.renewed_traces.get(&result.task) {
+                result.outputs.retain(|output| !output.is_trace());
+                result.outputs.extend(renewed.iter().cloned());
+                result.outputs.sort_by(|one, other| one.name.cmp(&other.name));
+            }
+        }
         let files = Vec::from_iter(results.iter().flat_map(|result| files_of(&result.outputs)));
         if is_there(self.keep_all(&files))? {
             return Ok(results);

@@ -4,8 +4,8 @@
 
 use proto::description::{
     DEFAULT_CPU_MILLI, FOR_GET_VARIABLE, FullDescription, GENERATION_VARIABLE, InputSource,
-    JobDescription, Options, PROGRAM_VARIABLE, Program, Runtime, Settings, THREADS_VARIABLE,
-    UMASK_VARIABLE,
+    JobDescription, OBSERVE_VARIABLE, Options, PROGRAM_VARIABLE, Program, Runtime, Settings,
+    THREADS_VARIABLE, UMASK_VARIABLE,
 };
 use proto::digest::Digest;
 use proto::ids::{FileId, JobId};
@@ -119,7 +119,9 @@ pub(super) fn affecting_results(job: JobDescription, options: &Options) -> JobDe
         writable_inputs: _,
     } = job;
     // Remuda sets these by itself, and the user has asked for no other result.
-    environment.retain(|(name, _)| name != UMASK_VARIABLE && name != FOR_GET_VARIABLE);
+    environment.retain(|(name, _)| {
+        ![UMASK_VARIABLE, FOR_GET_VARIABLE, OBSERVE_VARIABLE].contains(&name.as_str())
+    });
     environment.sort();
     inputs.sort_by(|one, other| one.name.cmp(&other.name));
     // Another person's secrets have other values.
@@ -170,7 +172,9 @@ pub fn checkpoint_version(
     }
     let mut job = job.clone();
     remove_single_thread(&mut job);
-    job.environment.retain(|(name, _)| name != PROGRAM_VARIABLE && name != GENERATION_VARIABLE);
+    job.environment.retain(|(name, _)| {
+        ![PROGRAM_VARIABLE, GENERATION_VARIABLE, OBSERVE_VARIABLE].contains(&name.as_str())
+    });
     job.inputs.sort_by(|one, other| one.name.cmp(&other.name));
     name_script_by_content(&mut job, script)?;
     let runtime = match job.runtime {

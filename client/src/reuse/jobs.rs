@@ -1,16 +1,19 @@
 //! Plans `--reuse`: looks for an equal job that takes the place of a new one.
 
 use proto::description::{FullDescription, Start};
+use proto::flow::TaskAddress;
 use proto::ids::JobId;
+use proto::reads::State;
 
 use super::identity::{Series, has_one_cpu, with_other_cpus};
-use super::plan::ReusePlan;
+use super::plan::{Action, Decision, Heading, ReuseBy, ReusePlan};
 use super::usable::Defect;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::WholeJob;
 use crate::notes::Code;
+use crate::reads::{Judgement, ReadCheck};
 
 /// A job for which a plan is made.
 pub(super) struct NewJob<'a> {
@@ -22,6 +25,8 @@ pub(super) struct NewJob<'a> {
     content: Vec<u8>,
     /// The equal jobs to which the masters have refused to give its name.
     pub(super) refused: Vec<JobId>,
+    /// See [`Reuse::accepts`](super::Reuse::accepts).
+    pub(super) accepts: bool,
 }
 
 /// The end of a walk through a series.
@@ -37,34 +42,43 @@ impl<'a> NewJob<'a> {
     pub(super) fn of(
         client: &'a Client,
         submission: &'a Submission,
+        accepts: bool,
     ) -> Result<NewJob<'a>, ClientError> {
         let full = client.description_of(submission)?;
         let content =
             client.content_of(submission.task_count, &submission.program, full.clone())?;
-        Ok(NewJob { client, submission, full, content, refused: Vec::new() })
+        Ok(NewJob { client, submission, full, content, refused: Vec::new(), accepts })
     }
 
-    /// Plans to take an equal job of the same `scope`, or else to run all tasks.
-    pub(super) fn plan_whole(&self, scope: &str) -> Result<ReusePlan, ClientError> {
+    /// Plans to take an equal job of the same `scope`, or else those of its results whose reads are unchanged.
+    pub(super) fn plan_whole(
+        &self,
+        scope: &str,
+        reads: &mut ReadCheck<'_>,
+    ) -> Result<ReusePlan, ClientError> {
         let Walk { plan, is_empty, mut fresh_run } =
-            self.walk(&Series::of_commands(&self.content, scope))?;
+            self.walk(&Series::of_commands(&self.content, scope), reads)?;
         // With a scope, the comparison of tasks finds these two.
         if is_empty && scope.is_empty() {
-            if let Some(plan) = self.plan_with_other_cpus()? {
+            if let Some(plan) = self.plan_with_other_cpus(reads)? {
                 return Ok(plan);
             }
             fresh_run = self.client.fresh_run_of_step(&self.full)?;
         }
         match fresh_run {
-            Some(fresh) if self.is_replaced_by(&fresh)? => Ok(ReusePlan::take(&fresh)),
+            Some(fresh) if self.is_replaced_by(&fresh)? => {
+                let of_fresh = self.plan_with(&fresh, reads)?;
+                let job = if of_fresh.equal_job().is_some() { of_fresh.job } else { plan.job };
+                Ok(ReusePlan { job, ..of_fresh })
+            }
             _ => Ok(plan),
         }
     }
 
-    fn walk(&self, series: &Series) -> Result<Walk, ClientError> {
+    fn walk(&self, series: &Series, reads: &mut ReadCheck<'_>) -> Result<Walk, ClientError> {
         let mut entry = self.client.next_in_series(series, 0)?;
         let mut fresh_run = None;
-        let mut remark = None;
+        let mut plan = ReusePlan::run_all(JobId(0));
         while let Some(equal) = &entry.job {
             fresh_run = self.client.fresh_run_after(equal, &self.full)?;
             let defect = if fresh_run.is_some() {
@@ -72,19 +86,82 @@ impl<'a> NewJob<'a> {
             } else {
                 self.defect_of(equal)?
             };
-            let Some(defect) = defect else {
-                return Ok(Walk { plan: ReusePlan::take(equal), is_empty: false, fresh_run });
-            };
-            remark = Some(format!(
-                "all tasks run: job {} is the same, but {}",
-                equal.id(),
-                defect.clause()
-            ));
+            if let Some(defect) = defect {
+                plan = ReusePlan::run_all(JobId(0));
+                let remark = format!(
+                    "all tasks run: job {} is the same, but {}",
+                    equal.id(),
+                    defect.clause()
+                );
+                plan.remarks.push(Code::NotReused, [remark]);
+            } else {
+                plan = self.plan_with(equal, reads)?;
+                if plan.equal_job().is_some() {
+                    return Ok(Walk { plan, is_empty: false, fresh_run });
+                }
+            }
             entry = self.client.next_in_series(series, entry.number + 1)?;
         }
-        let mut plan = ReusePlan::run_all(series.job(entry.number));
-        plan.remarks.push(Code::NotReused, remark);
+        plan.job = series.job(entry.number);
         Ok(Walk { plan, is_empty: entry.number == 0, fresh_run })
+    }
+
+    /// Plans to take an equal job, unless its tasks have read what has changed since. The plan then needs a UUID.
+    pub(super) fn plan_with(
+        &self,
+        equal: &WholeJob,
+        reads: &mut ReadCheck<'_>,
+    ) -> Result<ReusePlan, ClientError> {
+        let mut plan = ReusePlan::take(equal);
+        if equal.task_count() > ReuseBy::TASKS {
+            let text = format!(
+                "not compared: what the tasks of a job with more than {} have read",
+                ReuseBy::TASKS
+            );
+            plan.remarks.push(Code::NotCompared, [text]);
+            return Ok(plan);
+        }
+        // A task that does nothing reads nothing.
+        if !self.full.description.is_observed() {
+            return Ok(plan);
+        }
+        let mut tasks = self.client.own_results(equal.clone())?;
+        reads.add_job(equal)?;
+        let mut is_unchanged = true;
+        for task in Vec::from_iter(tasks.reused()) {
+            let judgement = self.judge(equal, task, reads)?;
+            is_unchanged &= matches!(judgement, Judgement::Keep);
+            match judgement {
+                Judgement::Keep => {}
+                Judgement::KeepWith(trace) => _ = tasks.renewed_traces.insert(task, trace),
+                Judgement::Run(reason, example) => {
+                    tasks.decisions[task as usize] = Decision::Run(reason);
+                    tasks.examples.entry(reason).or_insert(example);
+                }
+            }
+        }
+        let gaps = reads.take_gaps();
+        if is_unchanged {
+            plan.remarks.push(Code::NotCompared, gaps);
+        } else {
+            plan.action = Action::RunRest(tasks);
+            plan.heading = Some(Heading { job_name: self.full.description.name.clone(), gaps });
+        }
+        Ok(plan)
+    }
+
+    /// Compares what a done task of a job has read. `reads` must have that job.
+    pub(super) fn judge(
+        &self,
+        old: &WholeJob,
+        task: u32,
+        reads: &mut ReadCheck<'_>,
+    ) -> Result<Judgement, ClientError> {
+        if !self.full.description.is_observed() {
+            return Ok(Judgement::Keep);
+        }
+        let old = TaskAddress { job: old.id(), task: task.into() };
+        reads.judge(old, &self.full.description, &|_read| State::Changing, self.accepts)
     }
 
     fn defect_of(&self, equal: &WholeJob) -> Result<Option<Defect>, ClientError> {
@@ -106,7 +183,10 @@ impl<'a> NewJob<'a> {
     }
 
     /// Looks for a usable job that differs only in having `--cpus 1`, or in lacking it.
-    fn plan_with_other_cpus(&self) -> Result<Option<ReusePlan>, ClientError> {
+    fn plan_with_other_cpus(
+        &self,
+        reads: &mut ReadCheck<'_>,
+    ) -> Result<Option<ReusePlan>, ClientError> {
         let NewJob { client, submission, full, .. } = self;
         let Some(other) = with_other_cpus(full.description.clone()) else { return Ok(None) };
         let other = FullDescription::new(other, &full.options());
@@ -118,6 +198,6 @@ impl<'a> NewJob<'a> {
         if has_one_cpu(&earlier.description) == has_one_cpu(&full.description) {
             return Ok(None);
         }
-        Ok(Some(self.walk(&series)?.plan).filter(|plan| plan.equal_job().is_some()))
+        Ok(Some(self.walk(&series, reads)?.plan).filter(|plan| plan.equal_job().is_some()))
     }
 }

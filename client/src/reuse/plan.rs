@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use proto::ids::JobId;
+use proto::segment::Output;
 
 use crate::logic::answers::JobSummary;
 use crate::logic::whole::WholeJob;
@@ -45,6 +46,8 @@ pub(super) struct TaskPlan {
     pub(super) examples: BTreeMap<RunReason, String>,
     /// True if a row may take the result of one with another number.
     pub(super) rows_may_move: bool,
+    /// The outputs that take the place of the traces of accepted results, by their new tasks.
+    pub(super) renewed_traces: BTreeMap<u32, Vec<Output>>,
 }
 
 impl TaskPlan {
@@ -127,8 +130,8 @@ pub struct ReusePlan {
 #[derive(Debug)]
 pub(super) struct Heading {
     pub(super) job_name: String,
-    /// True if the program is one of the workers, which counts only by its name.
-    pub(super) is_installed: bool,
+    /// See [`ReadCheck::take_gaps`](crate::reads::ReadCheck::take_gaps).
+    pub(super) gaps: Option<String>,
 }
 
 impl ReusePlan {
@@ -180,7 +183,7 @@ impl ReusePlan {
     }
 
     fn line_of_counts(&self) -> Option<String> {
-        let Heading { job_name, is_installed } = self.heading.as_ref()?;
+        let Heading { job_name, gaps } = self.heading.as_ref()?;
         let mut clauses = Vec::new();
         match &self.action {
             Action::RunAll => return None,
@@ -209,10 +212,9 @@ impl ReusePlan {
                 }
             }
         }
-        if *is_installed && self.oldest_source().is_some() {
-            clauses.push("programs on the workers are not compared".to_owned());
-        }
-        Some(format!("{job_name}: {}", clauses.join("; ")))
+        clauses.extend(gaps.clone());
+        let separator = if job_name.is_empty() { "" } else { ": " };
+        Some(format!("{job_name}{separator}{}", clauses.join("; ")))
     }
 }
 

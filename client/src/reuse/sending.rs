@@ -13,6 +13,7 @@ use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::jobs::submission::{TOO_LONG, of_pointer};
 use crate::logic::jobs::{Request, Submission};
+use crate::reads::{Patience, ReadCheck};
 
 /// What a new job may take of earlier ones.
 #[derive(Clone, Debug)]
@@ -23,11 +24,24 @@ pub enum ReuseUnit {
     Tasks { by: ReuseBy, owner: String },
 }
 
+/// How a new job takes earlier results.
+#[derive(Clone, Debug)]
+pub struct Reuse {
+    pub unit: ReuseUnit,
+    /// True if the user says that no change of its code, or of what tasks have read, changes a result.
+    pub accepts: bool,
+}
+
 impl ReuseUnit {
-    fn plan(&self, new: &NewJob<'_>, earlier: &EarlierJobs) -> Result<ReusePlan, ClientError> {
+    fn plan(
+        &self,
+        new: &NewJob<'_>,
+        earlier: &EarlierJobs,
+        reads: &mut ReadCheck<'_>,
+    ) -> Result<ReusePlan, ClientError> {
         match self {
-            ReuseUnit::Job => new.plan_whole(""),
-            ReuseUnit::Tasks { by, owner } => new.plan_tasks(*by, owner, earlier),
+            ReuseUnit::Job => new.plan_whole("", reads),
+            ReuseUnit::Tasks { by, owner } => new.plan_tasks(*by, owner, earlier, reads),
         }
     }
 }
@@ -37,23 +51,30 @@ impl Client {
     pub fn plan_reuse(
         &self,
         submission: &Submission,
-        unit: &ReuseUnit,
+        Reuse { unit, accepts }: &Reuse,
         earlier: &EarlierJobs,
     ) -> Result<ReusePlan, ClientError> {
-        unit.plan(&NewJob::of(self, &self.with_names_resolved(submission, unit)?)?, earlier)
+        let submission = self.with_names_resolved(submission, unit)?;
+        unit.plan(
+            &NewJob::of(self, &submission, *accepts)?,
+            earlier,
+            &mut ReadCheck::new(self, Patience::Short),
+        )
     }
 
     /// Submits what no earlier job has done. Returns the plan that it has carried out.
     pub fn submit_with_reuse(
         &self,
         submission: &Submission,
-        unit: &ReuseUnit,
+        Reuse { unit, accepts }: &Reuse,
         earlier: &EarlierJobs,
+        patience: Patience<'_>,
     ) -> Result<ReusePlan, ClientError> {
         let submission = self.with_names_resolved(submission, unit)?;
-        let mut new = NewJob::of(self, &submission)?;
+        let mut new = NewJob::of(self, &submission, *accepts)?;
+        let mut reads = ReadCheck::new(self, patience);
         loop {
-            let mut plan = unit.plan(&new, earlier)?;
+            let mut plan = unit.plan(&new, earlier, &mut reads)?;
             let submission = Submission { job: plan.job, ..submission.clone() };
             let sent = match &mut plan.action {
                 Action::TakeJob(_)

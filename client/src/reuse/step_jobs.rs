@@ -1,6 +1,6 @@
 //! Makes the job of a flow's step from a template, which has its program and limits but no tasks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use node::logic::range_set::RangeSet;
 use proto::description::{After, FullDescription, Input};
@@ -8,6 +8,7 @@ use proto::flow::{KEEPING_INPUT, TaskAddress};
 use proto::ids::{FileId, JobId};
 use proto::messages::part::ReusedRange;
 use proto::name::Pointer;
+use proto::segment::Output;
 use proto::status::TaskState;
 
 use super::fingerprint::{Fingerprint, fingerprint_of};
@@ -28,6 +29,10 @@ pub struct StepJob {
     pub rows: TaskList,
     /// The earlier result that each task takes.
     pub reused: Vec<Option<TaskAddress>>,
+    /// See [`StepTask::renewed_trace`](super::StepTask::renewed_trace).
+    pub renewed_traces: BTreeMap<u32, Vec<Output>>,
+    /// True if a worker of release 0.5.0 would give its tasks other arguments.
+    pub needs_format_6: bool,
     pub plan: FileId,
     /// The tree with that plan and all files that it names.
     pub files: Pointer,
@@ -97,6 +102,7 @@ impl Client {
         let mut plan = TaskPlan {
             decisions: step.reused.iter().map(decide).collect(),
             sources: sources.iter().map(|job| self.whole(*job)).collect::<Result<_, _>>()?,
+            renewed_traces: step.renewed_traces,
             ..TaskPlan::default()
         };
         let ranges = self.copy_results(step.job, &mut plan)?;
@@ -107,6 +113,7 @@ impl Client {
         let mut options = full.options();
         options.columns = Some(Vec::new());
         options.step_plan = Some(step.plan);
+        options.quotes_values |= step.needs_format_6;
         // The workers decide for each task what a failure before it means.
         options.after =
             step.read_jobs.into_iter().map(|job| After { job, is_any_end: true }).collect();
@@ -130,10 +137,7 @@ impl Client {
     }
 
     /// Returns a description with the part that is stored as a file.
-    pub(super) fn description_of(
-        &self,
-        submission: &Submission,
-    ) -> Result<FullDescription, ClientError> {
+    pub fn description_of(&self, submission: &Submission) -> Result<FullDescription, ClientError> {
         let mut full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
         full.description = self.whole_description(full.description)?;
         Ok(full)

@@ -8,8 +8,11 @@ use std::sync::Arc;
 
 use proto::flow::TaskAddress;
 use proto::ids::FileId;
+use proto::segment::Output;
 
 use super::fingerprint::{Fingerprint, fingerprint_of};
+use crate::notes::RunReason;
+use crate::reads::Judgement;
 
 /// The bits of a key that number the equal tasks. They are replicates, and each needs a result of its own.
 const REPLICATE_BITS: Fingerprint = u32::MAX as Fingerprint;
@@ -39,25 +42,39 @@ pub enum StepDecision {
     Omit,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct StepTask {
     pub key: Fingerprint,
     pub token: Fingerprint,
+    /// See [`NewTask::row_key`].
+    pub row_key: Fingerprint,
     pub decision: StepDecision,
     /// The tree from which it goes on, because an equal task has not come to its end.
     pub checkpoint: Option<FileId>,
+    /// Why it runs, with the example for that.
+    pub reason: Option<(RunReason, Arc<str>)>,
+    /// The outputs that take the place of the trace of an accepted result.
+    pub renewed_trace: Option<Vec<Output>>,
 }
 
-/// The settings of a step that change no output, and so are in no key.
+/// What the tasks of a step share.
 #[derive(Clone, Debug, Default)]
 pub struct StepTerms {
     pub is_temporary: bool,
     pub skip_codes: Vec<i32>,
+    /// A hash of the step's part of their keys: command, variables, software and patterns.
+    pub step_key: Fingerprint,
+    /// A hash of the project's files that they get. It is in no key, because a done task counts only those that it has used.
+    pub included: Fingerprint,
+    /// True if the user says that no change of these two changes a result.
+    pub accepts: bool,
 }
 
 #[derive(Clone, Debug)]
 pub struct EarlierTask {
     pub token: Fingerprint,
+    /// A task of format 5 has none.
+    pub row_key: Option<Fingerprint>,
     pub state: EarlierState,
     pub title: Box<str>,
     pub terms: Arc<StepTerms>,
@@ -67,29 +84,48 @@ pub struct EarlierTask {
 }
 
 /// A task of the new run.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct NewTask {
     first_key: Fingerprint,
+    /// A hash of the row's part of its key: values and inputs.
+    row_key: Fingerprint,
     title: String,
-    is_fresh: bool,
+    /// See [`place_of_task`].
+    pub place: Fingerprint,
+    /// Why it takes no result, if the user says so.
+    pub fresh_because: Option<Arc<str>>,
+    /// The step of a task that it reads, and that runs.
+    pub running_source: Option<Arc<str>>,
 }
 
 impl NewTask {
-    /// `content` is all that reaches it. The title of its row only tells replicates apart.
+    /// The two parts are all that reaches it. The title of its row only tells replicates apart.
     #[must_use]
-    pub fn new(content: &[&[u8]], title: String, is_fresh: bool) -> NewTask {
-        NewTask { first_key: fingerprint_of(content) & !REPLICATE_BITS, title, is_fresh }
+    pub fn new(step_part: &[u8], row_part: &[u8], title: String) -> NewTask {
+        let first_key = fingerprint_of(&[step_part, row_part]) & !REPLICATE_BITS;
+        NewTask { first_key, row_key: fingerprint_of(&[row_part]), title, ..NewTask::default() }
     }
+}
+
+/// Returns what a task has in common with the one of its row in another run, whatever has changed. `piece` counts
+/// the tasks with its title before it.
+#[must_use]
+pub fn place_of_task(step: &str, title: &str, piece: usize) -> Fingerprint {
+    fingerprint_of(&[step.as_bytes(), title.as_bytes(), &piece.to_le_bytes()])
 }
 
 /// The tasks of a flow's earlier runs, as one new run sees them.
 #[derive(Debug, Default)]
 pub struct EarlierTasks {
     by_key: BTreeMap<Fingerprint, Box<EarlierTask>>,
+    /// The key of the newest task at each place, unless an older one has the newest result.
+    by_place: BTreeMap<Fingerprint, Fingerprint>,
     /// The keys that tasks of the new run have got.
     taken: BTreeSet<Fingerprint>,
     /// The keys whose results have turned out to be lost.
     lost: BTreeSet<Fingerprint>,
+    /// Those whose dropped outputs are needed.
+    needed: BTreeSet<Fingerprint>,
     /// It makes the tokens of the new run differ from all others.
     random: u128,
 }
@@ -117,10 +153,19 @@ impl EarlierTasks {
         }
     }
 
+    /// Says where a task stood in its run, after [`EarlierTasks::add`]. It too takes the newest run first.
+    pub fn add_place(&mut self, place: Fingerprint, key: Fingerprint) {
+        let has_failed =
+            |key| self.by_key.get(key).is_none_or(|task| task.state == EarlierState::Unusable);
+        if self.by_place.get(&place).is_none_or(|newer| has_failed(newer) && !has_failed(&key)) {
+            self.by_place.insert(place, key);
+        }
+    }
+
     /// Says that dropped outputs are needed, and begins the decisions again. The outputs may come out
     /// otherwise, so all their readers run again too.
     pub fn require(&mut self, keys: BTreeSet<Fingerprint>) {
-        self.lost.extend(keys);
+        self.needed.extend(keys);
         self.taken.clear();
     }
 
@@ -132,22 +177,80 @@ impl EarlierTasks {
         limits: Fingerprint,
     ) -> Vec<StepTask> {
         let keys = self.take_keys(tasks);
-        let decide = |(task, key): (&NewTask, Fingerprint)| {
-            let earlier = if !task.is_fresh && !self.lost.contains(&key) {
-                self.by_key.get(&key)
-            } else {
-                None
-            };
-            let decision =
-                earlier.map_or(StepDecision::Run, |earlier| earlier.decide(terms, limits));
-            let token = match earlier {
-                Some(earlier) if decision != StepDecision::Run => earlier.token,
-                _ => key ^ self.random,
-            };
-            let checkpoint = earlier.and_then(|earlier| earlier.checkpoint.as_deref().copied());
-            StepTask { key, token, decision, checkpoint }
+        tasks.iter().zip(keys).map(|(task, key)| self.decide_on(task, key, terms, limits)).collect()
+    }
+
+    fn decide_on(
+        &self,
+        task: &NewTask,
+        key: Fingerprint,
+        terms: &StepTerms,
+        limits: Fingerprint,
+    ) -> StepTask {
+        let mut decided = StepTask {
+            key,
+            token: key ^ self.random,
+            row_key: task.row_key,
+            decision: StepDecision::Run,
+            checkpoint: None,
+            reason: None,
+            renewed_trace: None,
         };
-        tasks.iter().zip(keys).map(decide).collect()
+        let again = |words: &str| Some((RunReason::OtherVersion, words.into()));
+        if let Some(words) = &task.fresh_because {
+            return StepTask { reason: again(words), ..decided };
+        } else if self.lost.contains(&key) {
+            return StepTask { reason: Some((RunReason::Lost, "".into())), ..decided };
+        } else if self.needed.contains(&key) {
+            return StepTask { reason: again("a reader needs its dropped outputs"), ..decided };
+        }
+        let equal = self.by_key.get(&key);
+        let namesake = self.by_place.get(&task.place).and_then(|key| self.by_key.get(key));
+        let has_same_row = |old: &EarlierTask| {
+            old.row_key.map_or(task.running_source.is_none(), |it| it == task.row_key)
+        };
+        let accepted = namesake.filter(|old| terms.accepts && has_same_row(old));
+        for earlier in equal.into_iter().chain(accepted) {
+            if terms.accepts || earlier.terms.included == terms.included {
+                decided.checkpoint = decided.checkpoint.or(earlier.checkpoint.as_deref().copied());
+            }
+            let decision = earlier.decide(terms, limits);
+            if decision != StepDecision::Run {
+                return StepTask { decision, token: earlier.token, ..decided };
+            }
+        }
+        decided.reason = match (equal, namesake, &task.running_source) {
+            (Some(equal), ..) => match equal.state {
+                EarlierState::Unusable => Some((RunReason::Failed, "".into())),
+                EarlierState::Done(_) => again("skip-on has changed"),
+                _ => Some((RunReason::Unfinished, "".into())),
+            },
+            (None, None, _) => Some((RunReason::New, "".into())),
+            (None, Some(old), None) if old.row_key.is_none() => {
+                Some((RunReason::Unobserved, "".into()))
+            }
+            (None, Some(old), _)
+                if old.row_key.is_some() && old.terms.step_key != terms.step_key =>
+            {
+                again("the step has changed")
+            }
+            (None, Some(_), Some(source)) => Some((RunReason::InputToCome, source.clone())),
+            (None, Some(_), None) => Some((RunReason::Changed, "its inputs or values".into())),
+        };
+        decided
+    }
+
+    /// Lets a task that would take an earlier result follow the comparison of what that has read.
+    pub fn follow(&self, task: &mut StepTask, judgement: Judgement) {
+        match judgement {
+            Judgement::Keep => {}
+            Judgement::KeepWith(trace) => task.renewed_trace = Some(trace),
+            Judgement::Run(reason, example) => {
+                task.decision = StepDecision::Run;
+                task.token = task.key ^ self.random;
+                task.reason = Some((reason, example.into()));
+            }
+        }
     }
 
     /// Numbers the replicates. One whose row was there before keeps its number, and so its result.
@@ -184,6 +287,12 @@ impl EarlierTask {
         }
         match self.state {
             EarlierState::Done(address) => StepDecision::Reuse(address),
+            // Nobody knows yet which files it uses.
+            EarlierState::Unfinished { .. }
+                if self.terms.included != terms.included && !terms.accepts =>
+            {
+                StepDecision::Run
+            }
             // The masters would drop its job.
             EarlierState::Unfinished { .. } if self.terms.is_temporary && !terms.is_temporary => {
                 StepDecision::Run
@@ -211,7 +320,7 @@ mod tests {
         use EarlierState::{Done, Gone, Unfinished, Unusable};
         use StepDecision::{Keep, Omit, Reuse, Run};
         let address = TaskAddress { job: JobId(1), task: 0 };
-        let tasks = ["new", "old"].map(|title| NewTask::new(&[], title.into(), false));
+        let tasks = ["new", "old"].map(|title| NewTask::new(&[], &[], title.into()));
         for (newest, is_temporary, token, wanted) in [
             (Gone, false, 1, Reuse(address)),
             (Gone, false, 2, Run),
@@ -224,9 +333,10 @@ mod tests {
         ] {
             let mut earlier = EarlierTasks::default();
             for (token, state) in [(token, newest), (1, Done(address))] {
-                let terms = StepTerms { is_temporary, skip_codes: Vec::new() }.into();
+                let terms = StepTerms { is_temporary, ..StepTerms::default() }.into();
                 let task = EarlierTask {
                     token,
+                    row_key: None,
                     state,
                     title: "old".into(),
                     terms,
@@ -239,6 +349,45 @@ mod tests {
             assert_eq!(decided[0].decision, Run, "a replicate");
             assert_eq!(decided[1].decision, wanted, "{newest:?}");
             assert_eq!(decided[1].token == token, wanted != Run, "{newest:?}");
+        }
+    }
+
+    #[test]
+    fn an_edited_step_runs_with_its_reason_unless_the_edit_is_accepted_and_the_row_is_equal() {
+        let address = TaskAddress { job: JobId(1), task: 0 };
+        let old = NewTask::new(b"old", b"row", String::new());
+        for (step, row, is_of_format_5, source, accepts, wanted) in [
+            ("new", "row", false, None, false, Some(RunReason::OtherVersion)),
+            ("new", "row", false, None, true, None),
+            ("new", "other", false, None, true, Some(RunReason::OtherVersion)),
+            ("old", "other", false, None, true, Some(RunReason::Changed)),
+            ("old", "other", false, Some("before"), false, Some(RunReason::InputToCome)),
+            ("new", "other", true, None, false, Some(RunReason::Unobserved)),
+            ("new", "other", true, None, true, None),
+            ("new", "other", true, Some("before"), true, Some(RunReason::InputToCome)),
+        ] {
+            let terms = |step: &str| StepTerms {
+                step_key: fingerprint_of(&[step.as_bytes()]),
+                accepts,
+                ..StepTerms::default()
+            };
+            let mut earlier = EarlierTasks::default();
+            let task = EarlierTask {
+                token: 1,
+                row_key: (!is_of_format_5).then_some(old.row_key),
+                state: EarlierState::Done(address),
+                title: "".into(),
+                terms: terms("old").into(),
+                may_skip: false,
+                checkpoint: None,
+            };
+            earlier.add(old.first_key, task);
+            earlier.add_place(0, old.first_key);
+            let mut new = NewTask::new(step.as_bytes(), row.as_bytes(), String::new());
+            new.running_source = source.map(Into::into);
+            let decided = earlier.decide(&[new], &terms(step), 0).remove(0);
+            assert_eq!(decided.reason.map(|(reason, _)| reason), wanted, "{step} {row} {accepts}");
+            assert_eq!(decided.decision == StepDecision::Reuse(address), wanted.is_none());
         }
     }
 }

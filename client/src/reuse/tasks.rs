@@ -8,7 +8,7 @@ mod reads;
 mod trees;
 mod version;
 
-use proto::description::{FullDescription, IN_START_FOLDER, Program, ResultsInput, Runtime};
+use proto::description::{FullDescription, ResultsInput};
 
 use self::trees::Trees;
 use self::version::Version;
@@ -23,6 +23,7 @@ use crate::error::ClientError;
 use crate::jobs::task_list::JobTasks;
 use crate::logic::whole::WholeJob;
 use crate::notes::{Code, Notes, RunReason};
+use crate::reads::ReadCheck;
 
 const NUMBER_USED: &str =
     "they count as new, because the job seems to use {index}, $REMUDA_INDEX or $REMUDA_TASK";
@@ -35,26 +36,38 @@ impl NewJob<'_> {
         by: ReuseBy,
         owner: &str,
         earlier: &EarlierJobs,
+        reads: &mut ReadCheck<'_>,
     ) -> Result<ReusePlan, ClientError> {
         let name = &self.full.description.name;
         let user = self.client.user_of(owner);
         let namesakes = self.client.namesakes(name, user)?;
-        let mut plan = match namesakes.compared.first() {
-            Some(newest) if self.is_replaced_by(newest)? => ReusePlan::take(newest),
+        let of_newest = match namesakes.compared.first() {
+            Some(newest) if self.is_replaced_by(newest)? => Some(self.plan_with(newest, reads)?),
+            _ => None,
+        };
+        let mut plan = match of_newest {
+            Some(plan) if plan.equal_job().is_some() => plan,
             // This text is a part of stored UUIDs. A fresh run begins a new series of them.
-            _ => self.plan_whole(&format!(
-                " of {name:?} by {user:?}, since {}",
-                namesakes.fresh_run.unwrap_or_default()
-            ))?,
+            _ => self.plan_whole(
+                &format!(
+                    " of {name:?} by {user:?}, since {}",
+                    namesakes.fresh_run.unwrap_or_default()
+                ),
+                reads,
+            )?,
         };
         if plan.equal_job().is_none() {
             // Each task gets its own reason.
             plan.remarks = Notes::default();
-            plan.action =
-                Action::RunRest(self.compare_tasks(by, namesakes, earlier, &mut plan.remarks)?);
+            plan.action = Action::RunRest(self.compare_tasks(
+                by,
+                namesakes,
+                earlier,
+                reads,
+                &mut plan.remarks,
+            )?);
         }
-        plan.heading =
-            Some(Heading { job_name: name.clone(), is_installed: is_installed(&self.full) });
+        plan.heading = Some(Heading { job_name: name.clone(), gaps: reads.take_gaps() });
         Ok(plan)
     }
 
@@ -63,6 +76,7 @@ impl NewJob<'_> {
         by: ReuseBy,
         namesakes: Namesakes,
         earlier: &EarlierJobs,
+        reads: &mut ReadCheck<'_>,
         remarks: &mut Notes,
     ) -> Result<TaskPlan, ClientError> {
         let NewJob { client, submission, full, .. } = self;
@@ -75,8 +89,16 @@ impl NewJob<'_> {
             && tasks.list.is_some()
             && !new.uses_index(&submission.program, &mut trees)?;
         let comparison = Comparison::new(rows_of(&tasks, rows_may_move));
-        let mut planner =
-            Planner { client, full, new, earlier, trees, comparison, wants_more_replicas: false };
+        let mut planner = Planner {
+            client,
+            full,
+            new,
+            earlier,
+            trees,
+            comparison,
+            accepts: self.accepts,
+            wants_more_replicas: false,
+        };
         let mut moved_count = 0;
         for (source, old) in (0..).zip(&namesakes.compared) {
             if planner.comparison.has_all_results() {
@@ -88,7 +110,16 @@ impl NewJob<'_> {
                 let anywhere = rows_of(&tasks, true).pair_with(&rows_of(&old_tasks, true));
                 moved_count = anywhere.len().saturating_sub(pairs.len());
             }
-            let equal = planner.equal_pairs(old, &old_tasks, pairs)?;
+            let mut equal = Vec::new();
+            let pairs = planner.equal_pairs(old, &old_tasks, pairs)?;
+            if !pairs.is_empty() {
+                reads.add_job(old)?;
+            }
+            for pair in pairs {
+                if planner.comparison.follow(pair, self.judge(old, pair.old, reads)?) {
+                    equal.push(pair);
+                }
+            }
             planner.comparison.take(&equal, source);
         }
         let plan = TaskPlan { rows_may_move, ..planner.comparison.finish(namesakes.compared) };
@@ -149,6 +180,7 @@ struct Planner<'a> {
     earlier: &'a EarlierJobs,
     trees: Trees<'a>,
     comparison: Comparison,
+    accepts: bool,
     wants_more_replicas: bool,
 }
 
@@ -169,7 +201,7 @@ impl Planner<'_> {
             }
             let (full, script) = self.client.describe_fully(part.id())?;
             let old = Version::of(self.client, full, &script, tasks)?;
-            if let Some(difference) = self.new.difference(&old, &mut self.trees) {
+            if let Some(difference) = self.new.difference(&old, &mut self.trees, self.accepts) {
                 self.comparison.refuse(&pairs, RunReason::OtherVersion, &difference);
                 continue;
             }
@@ -297,15 +329,6 @@ fn as_read(
     let was_incomplete =
         input.path.is_empty() && has_missed_results(reader, &read, input.job, &version.options);
     if is_other || was_incomplete { Ok(TaskPlan::default()) } else { client.own_results(read) }
-}
-
-/// Returns true if the program is one of the workers, which counts only by its name.
-fn is_installed(full: &FullDescription) -> bool {
-    let options = full.options();
-    let Runtime::Command { program: Program::Path(path), .. } = &full.description.runtime else {
-        return false;
-    };
-    !(options.has_image || options.has_conda || path.starts_with(IN_START_FOLDER))
 }
 
 fn rows_of(tasks: &JobTasks, ignores_index: bool) -> Rows {

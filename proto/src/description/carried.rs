@@ -11,6 +11,9 @@ pub const PROGRAM_VARIABLE: &str = "_REMUDA_PROGRAM";
 /// The UUIDs which the scripts of a job's absolute paths had as files, so that `--reuse` compares them.
 pub const SCRIPTS_VARIABLE: &str = "_REMUDA_SCRIPTS";
 
+/// Asks workers to record what each task reads. It is no setting, so that such jobs also run during an upgrade.
+pub const OBSERVE_VARIABLE: &str = "_REMUDA_OBSERVE";
+
 /// A value that keeps the calls of two runs of a Python script out of each other's interpreters.
 pub const GENERATION_VARIABLE: &str = "_REMUDA_GENERATION";
 
@@ -29,6 +32,12 @@ impl JobDescription {
     #[must_use]
     pub fn program_uuid(&self) -> Option<&str> {
         self.carried(PROGRAM_VARIABLE)
+    }
+
+    /// Returns true if it has [`OBSERVE_VARIABLE`].
+    #[must_use]
+    pub fn is_observed(&self) -> bool {
+        self.carried(OBSERVE_VARIABLE).is_some()
     }
 
     fn carried(&self, variable: &str) -> Option<&str> {

@@ -19,7 +19,7 @@ use remuda::blocking::{Cluster, FlowRun};
 use remuda::flags::ClusterArgs;
 use remuda::flows::{CheckedFlow, Project};
 use remuda::view::JobState;
-use remuda::{ErrorKind, FlowStatus};
+use remuda::{ErrorKind, FlowRow, FlowStatus, StepStatus};
 use terminal::connect::{self, OrFail};
 use terminal::download::guard_download;
 use terminal::failure::{Context, Failure};
@@ -106,6 +106,17 @@ impl LastRun {
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
+    }
+
+    #[must_use]
+    pub fn run(&self) -> &FlowRun {
+        &self.run
+    }
+
+    /// Returns the addresses of the project's own servers, if it has run on those.
+    #[must_use]
+    pub fn local_masters(&self) -> Option<Vec<String>> {
+        self.servers.as_ref().map(|servers| servers.addresses.clone())
     }
 
     /// Returns the labels that its unfinished jobs ask for. Those that it has kept from earlier runs have others.
@@ -199,7 +210,12 @@ impl LastRun {
         match status.state {
             JobState::Done => Ok(()),
             JobState::Failed => {
-                let task = status.failed[0].task.as_deref().unwrap_or_default();
+                let FlowRow { step, row, task, .. } = &status.failed[0];
+                let by_row = self.run.tasks(step, Some(row.as_str()).filter(|row| !row.is_empty()));
+                let task = match by_row.as_deref() {
+                    Ok([_]) => quoted(format!("{step}/{row}").trim_end_matches('/')),
+                    _ => task.clone().unwrap_or_default(),
+                };
                 Err(Failure::failed(report::failure(&self.cluster, status)).hint(format!(
                     "see all rows: remuda status --file {file}\n      see what it printed: remuda logs --file {file} {task}\n      the next run keeps all that is done"
                 )))
@@ -242,8 +258,8 @@ impl LastRun {
                     .hint("lower the step's limits, or use --cluster; the next run keeps all that is done"));
             }
             progress.show_text(report::steps(&status));
-            for step in status.steps.iter().filter(|step| step.has_ended && !progress.is_visible())
-            {
+            let has_run = |step: &&StepStatus| step.has_ended && step.done + step.failed > 0;
+            for step in status.steps.iter().filter(|step| has_run(step) && !progress.is_visible()) {
                 if ended_steps.insert(step.name.clone()) {
                     output::note(Code::Progress, &format!("{} has ended", step.name));
                 }

@@ -22,7 +22,11 @@ pub(super) fn planned(step: &PlannedStep) -> String {
         } else {
             format!(" ({}{more})", step.examples.join(", "))
         };
-        parts.push(format!("{} to run{rows}", step.new));
+        parts.push(format!(
+            "{} {}{rows}",
+            step.new,
+            if step.is_uncertain { "may run" } else { "to run" }
+        ));
     }
     for (count, what) in [
         (step.resumed, "of them from a checkpoint"),
@@ -34,7 +38,11 @@ pub(super) fn planned(step: &PlannedStep) -> String {
         }
     }
     let unit = if step.is_dynamic { ", with a task for each piece" } else { "" };
-    format!("{}: {}{unit}", step.name, parts.join(", "))
+    if parts.is_empty() {
+        parts.push("no rows".to_owned());
+    }
+    let separator = if step.reasons.is_empty() { "" } else { "; " };
+    format!("{}: {}{unit}{separator}{}", step.name, parts.join(", "), step.reasons.join(", "))
 }
 
 pub(super) fn steps(status: &FlowStatus) -> String {

@@ -1,5 +1,9 @@
 //! Tests flows from the command line. `python/tests/test_flows.py` compares random ones with a model.
 
+mod file;
+mod inspection;
+mod reads;
+
 use crate::support::cluster::Cluster;
 
 /// `step` appends one to the file, and `flow` runs it. The errors of that go to the file `said`.
@@ -8,6 +12,8 @@ begin() { printf '%s\n' 'flow = "f"' "$@" >f.toml; }
 step() { printf '%s\n' '[[job]]' "name = '$1'" "shell = '''$2'''" "${@:3}" >>f.toml; }
 flow() { remuda run --file f.toml "$@" 2>said || echo "exit $?"; cat said >&2; }
 new() { remuda run --file f.toml --dry-run "$@" | grep -o '^.* to run' | xargs; }
+why() { remuda run --file f.toml --dry-run "$@" | sed -n 's/ to run.*; [0-9]*//p' | sed "s,$top/,,g"; }
+here() { unset REMUDA_CLUSTER; export REMUDA_RUN_IDLE=5s; trap 'remuda dev stop --dir .remuda-flows/local-*/cluster >&2 || true' EXIT; }
 begin
 "#;
 

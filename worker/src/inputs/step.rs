@@ -8,10 +8,11 @@ use client::{Client, ClientError, OutputMatch, ResultReader, StepResult};
 use parking_lot::Mutex;
 use proto::access::Reader;
 use proto::flow::{
-    self, Content, InputKind, InputRule, Outcome, Part, Report, Skip, StepPlan, StoredFile,
-    TaskAddress, TaskPlan, Times, TimesByPath,
+    self, Content, InputKind, InputRule, Outcome, Part, ProjectPlan, Report, Skip, StepPlan,
+    StoredFile, TaskAddress, TaskPlan, Times, TimesByPath,
 };
 use proto::ids::{FileId, JobId, TaskIndex};
+use proto::reads::Trace;
 use proto::segment::{Output, OutputContent, TREE_OUTPUT};
 use proto::status::{Cause, OutputKind, TaskState};
 use template::placeholders::{Values, capture, fill_pattern, names};
@@ -26,10 +27,14 @@ const NOTICES: usize = 5;
 #[derive(Debug)]
 pub(crate) struct StepInputs {
     pub(crate) plan: StepPlan,
+    /// A step of format 5 has none.
+    pub(crate) project: Option<Arc<ProjectPlan>>,
     client: Arc<Client>,
     /// Whose jobs the plan may name.
     reader: Reader,
     readers: Mutex<BTreeMap<JobId, Arc<ResultReader>>>,
+    /// The stored parts of the traces of the tasks that it reads. Those that are not passed on are empty.
+    traces: Mutex<BTreeMap<FileId, Arc<Trace>>>,
 }
 
 /// A file or folder of an input.
@@ -50,6 +55,7 @@ pub(crate) struct FoundInputs {
     pub(crate) report: Report,
     /// One list for each rule.
     pub(crate) files: Vec<Vec<InputFile>>,
+    pub(crate) inherited_trace: Trace,
 }
 
 /// The search for the files of one input.
@@ -58,6 +64,8 @@ struct Search<'a> {
     rule: &'a InputRule,
     piece: Option<u32>,
     report: &'a mut Report,
+    /// The traces of the temporary tasks that it reads.
+    traces: &'a mut BTreeMap<FileId, Arc<Trace>>,
     files: Vec<InputFile>,
 }
 
@@ -74,9 +82,16 @@ impl StepInputs {
     ) -> Result<StepInputs, InputError> {
         let bytes =
             client.get_bytes(plan).map_err(|error| missing(client, "the step's plan", &error))?;
-        let plan =
-            flow::decode(&bytes).ok_or_else(|| invalid("the step's plan cannot be read".into()))?;
-        Ok(StepInputs { plan, client: client.clone(), reader, readers: Mutex::default() })
+        let (plan, project) = flow::decode_with_tail(&bytes)
+            .ok_or_else(|| invalid("the step's plan cannot be read".into()))?;
+        Ok(StepInputs {
+            plan,
+            project,
+            client: client.clone(),
+            reader,
+            readers: Mutex::default(),
+            traces: Mutex::default(),
+        })
     }
 
     pub(crate) fn find(&self, origin: TaskIndex) -> Result<FoundInputs, InputError> {
@@ -88,12 +103,14 @@ impl StepInputs {
         let task = task.ok_or_else(|| invalid("the step's plan lacks this task".into()))?;
         let mut report = Report::default();
         let mut files = Vec::new();
+        let mut traces = BTreeMap::new();
         for (rule, parts) in self.plan.rules.inputs.iter().zip(&task.inputs) {
             let mut search = Search {
                 step: self,
                 rule,
                 piece: task.piece,
                 report: &mut report,
+                traces: &mut traces,
                 files: Vec::new(),
             };
             let outcome = search.add_all(parts)?;
@@ -103,10 +120,29 @@ impl StepInputs {
                 break;
             }
         }
-        Ok(FoundInputs { task, report, files })
+        let mut inherited_trace = Trace::default();
+        traces.values().for_each(|trace| inherited_trace.add(trace));
+        Ok(FoundInputs { task, report, files, inherited_trace })
     }
 
-    fn result(&self, address: TaskAddress) -> Result<StepResult, ClientError> {
+    /// Returns a part of a trace, if that is passed on.
+    fn passed_trace(&self, output: &Output) -> Result<Arc<Trace>, ClientError> {
+        let read = || {
+            let trace = client::reads::trace_in(&self.client, output)?;
+            Ok(Arc::new(if trace.is_passed_on { trace } else { Trace::default() }))
+        };
+        let OutputContent::File { file, .. } = output.content else { return read() };
+        if let Some(known) = self.traces.lock().get(&file) {
+            return Ok(known.clone());
+        }
+        read().inspect(|trace| _ = self.traces.lock().insert(file, trace.clone()))
+    }
+
+    fn result(
+        &self,
+        address: TaskAddress,
+        traces: &mut BTreeMap<FileId, Arc<Trace>>,
+    ) -> Result<StepResult, ClientError> {
         let known = self.readers.lock().get(&address.job).cloned();
         let reader = match known {
             Some(reader) => reader,
@@ -118,7 +154,11 @@ impl StepInputs {
                 self.readers.lock().entry(address.job).or_insert(new.into()).clone()
             }
         };
-        StepResult::of(&self.client, reader.outputs(&self.client, address.task)?)
+        let mut outputs = reader.outputs_with_trace(&self.client, address.task)?;
+        for output in outputs.extract_if(.., |output| output.is_trace()) {
+            traces.insert(client::content_id(&output)?, self.passed_trace(&output)?);
+        }
+        StepResult::of(&self.client, outputs)
     }
 
     fn listed(&self, stored: &StoredFile) -> Result<OutputMatch, InputError> {
@@ -202,7 +242,7 @@ impl Search<'_> {
     }
 
     fn add(&mut self, part: &Part<TaskAddress>) -> Result<Outcome, InputError> {
-        let result = match part.task.map(|address| self.step.result(address)) {
+        let result = match part.task.map(|address| self.step.result(address, self.traces)) {
             None => StepResult::default(),
             Some(Ok(result)) => result,
             Some(Err(ClientError::NotEnded { state: TaskState::Failed, .. }))

@@ -265,10 +265,7 @@ impl Worker {
     /// Returns true for the question of a transfer, unless too many run already.
     pub(super) fn takes_as_question(&self, spec: &JobSpec, tasks: &Range<u64>) -> bool {
         let job = &spec.description;
-        job.is_question(&spec.options)
-            && job.resources.is_empty()
-            && *tasks == (0..1)
-            && self.held.question_count() < QUESTIONS
+        job.is_question(&spec.options) && *tasks == (0..1) && self.held.question_count() < QUESTIONS
     }
 
     /// Starts the walk of garbage collection, or a question, at once. Its slot counts as lent from the
@@ -282,7 +279,10 @@ impl Worker {
         let slot = self.capacity.unused_slot();
         self.held.wait_first(range);
         let Some(Started { spec, tasks, attempt, .. }) = self.held.start(slot, 1) else { return };
-        let devices = self.capacity.book(slot, &spec.description);
+        // A question names resources only to reach a worker that has them.
+        let mut needs = spec.description.clone();
+        needs.resources.clear();
+        let devices = self.capacity.book(slot, &needs);
         self.capacity.set_lent(slot, true);
         self.balancers.flush_at_once(now);
         effects.push(Effect::Start { slot, spec, tasks, attempt, devices });

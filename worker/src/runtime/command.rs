@@ -12,6 +12,7 @@ use client::{Code, write_notice};
 use mount::TaskReads;
 use node::clock::{Clock, time_of_day};
 use proto::description::{Runtime as RuntimeKind, Start};
+use proto::reads::Trace;
 use proto::segment::CHANGED_PROGRAM;
 use proto::status::{Cause, TaskState};
 
@@ -62,6 +63,8 @@ pub(super) struct CommandRuntime {
 struct Tries {
     wait: ReadWait,
     skips_last_save: bool,
+    /// See [`Stage::obstacle`].
+    obstacle: Option<String>,
 }
 
 /// The places where a run leaves news.
@@ -108,6 +111,7 @@ impl CommandRuntime {
         cancel: &Cancel,
     ) -> Result<Ended, RunError> {
         if !stage.find_step(task, prepared.view())? {
+            stage.add_trace(&self.context, task.spec, Trace::default());
             return Ok(Ended::SKIPPED);
         }
         let wake = self.wake.register_with(cancel)?;
@@ -129,6 +133,7 @@ impl CommandRuntime {
         };
         folder.unsaved = stand_ins.places().collect();
         let old = || stage.sources.old.clone().unwrap_or_default();
+        let is_resumed = setup.resumed.as_ref().is_some_and(|resumed| resumed.unchanged.is_some());
         let is_from_unasked_save = setup.resumed.as_ref().is_some_and(|resumed| resumed.is_unasked);
         let saver = setup
             .resumed
@@ -152,6 +157,7 @@ impl CommandRuntime {
             enclosed =
                 Some(mirror.enclose(&mut command, enclosed.as_ref().unwrap_or(&context.spawner)));
         }
+        stage.complete_scope(&mut command);
         context.attachment.as_ref().map(|attachment| attachment.admit(task)).transpose()?;
         // Dropped on every path, which also kills processes that left the task's process group.
         let cgroup = self.context.spawner.cgroup(task.memory_bytes);
@@ -216,6 +222,13 @@ impl CommandRuntime {
             }
             _ => ended?,
         };
+        let seen = ended.seen.take();
+        if let Some(obstacle) = seen.as_ref().and_then(|seen| seen.obstacle.clone()) {
+            context.observations.add_obstacle(task.spec.job, obstacle.clone());
+            stage.obstacle = Some(obstacle);
+            stage.must_begin_again = !cancel.is_cancelled();
+            return Err(RunError::Cancelled);
+        }
         if ended.left_no_processes
             && let Some(paths) = setup.stable_paths.as_ref()
         {
@@ -252,6 +265,22 @@ impl CommandRuntime {
             && let Some(step) = stage.sources.step.as_mut()
         {
             ended.end = step.judge(ended.end);
+        }
+        if task.spec.description.is_observed()
+            && matches!(ended.end, End::Succeeded | End::Failed { .. })
+        {
+            let (trace, missed) = stage.trace_of(context, task.spec, seen, is_resumed);
+            if !missed.is_empty() {
+                folder.explain(&format!(
+                    "the task has missed {} of the project: name that with include",
+                    node::text::first_few(missed)
+                ));
+                if ended.end == End::Succeeded {
+                    ended.end = End::Failed { exit_code: 0, cause: Cause::NotStarted };
+                }
+            } else if ended.end == End::Succeeded {
+                stage.add_trace(context, task.spec, trace);
+            }
         }
         if matches!(ended.end, End::Failed { cause: Cause::None, .. })
             && view.is_some_and(JobInputs::has_read_only_inputs)
@@ -311,8 +340,8 @@ impl Runtime for CommandRuntime {
 }
 
 impl CommandRuntime {
-    /// Executes a task. If an outage keeps it from starting, or its last save may be torn, begins again
-    /// in a new folder.
+    /// Executes a task. If an outage keeps it from starting, its last save may be torn, or it cannot run under
+    /// an observer, begins again in a new folder.
     fn execute_after(&mut self, mut tries: Tries, task: &Task<'_>, cancel: &Cancel) -> Ending {
         if let Some(attachment) = &self.context.attachment {
             attachment.streams.await_turn(self.clock, &self.context.running, cancel);
@@ -353,6 +382,10 @@ impl CommandRuntime {
         let task = &Task { spec: view.map_or(task.spec, |view| &view.spec), ..*task };
         let mut stage = Stage::new(&task.spec.description.outputs);
         stage.skips_last_save = tries.skips_last_save;
+        if task.spec.description.is_observed() {
+            stage.obstacle =
+                tries.obstacle.take().or_else(|| self.context.observations.obstacle(task.spec.job));
+        }
         let mut around = Circumstances::default();
         let ended = match &prepared {
             // The stored description was unavailable when the runtime was chosen. The next attempt
@@ -373,8 +406,12 @@ impl CommandRuntime {
             Err(missing) => Err(missing.clone().into()),
         };
         let has_outage = matches!(ended, Err(RunError::Outage(_)));
-        if stage.doubts_last_save || has_outage && tries.wait.goes_on(&self.context, cancel) {
+        if stage.must_begin_again
+            || stage.doubts_last_save
+            || has_outage && tries.wait.goes_on(&self.context, cancel)
+        {
             tries.skips_last_save |= stage.doubts_last_save;
+            tries.obstacle = stage.obstacle.take();
             drop((stage, listed));
             if let Err(error) = folder.remove() {
                 tracing::warn!(%error, "the folder of a task cannot be cleared");
@@ -403,6 +440,7 @@ impl CommandRuntime {
 
         // A report is yet to be written into that folder.
         let has_report = stage.sources.step.is_some()
+            || stage.sources.trace.is_some()
             || stage.sources.mirror.as_ref().is_some_and(|mirror| mirror.changes.is_some());
         let trace = folder.look(left_no_processes && !has_report);
         if left_no_processes && !task.spec.description.keep_scratch {

@@ -24,6 +24,7 @@ use super::outputs::delivery::Delivery;
 use super::outputs::leftovers::WarnedJobs;
 use super::outputs::storage_view::StorageView;
 use super::outputs::uploads::Uploads;
+use super::process::observation::Observations;
 use super::process::overlap::Contact;
 use super::process::secrets::SecretCache;
 use super::process::software::{Software, Wish};
@@ -40,6 +41,25 @@ use crate::spawn::people::{Identity, People};
 
 /// The least time between two reports of a job's trouble. Each is an entry in the masters' log.
 const TROUBLE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The environment variables that tasks inherit from the worker. Programs from environment modules
+/// need the fifth, and a batch system assigns GPUs through the rest.
+pub(super) const INHERITED: [&str; 10] = [
+    "PATH",
+    "HOME",
+    "LANG",
+    "TZ",
+    "LD_LIBRARY_PATH",
+    "CUDA_DEVICE_ORDER",
+    "CUDA_VISIBLE_DEVICES",
+    "ROCR_VISIBLE_DEVICES",
+    "HIP_VISIBLE_DEVICES",
+    "GPU_DEVICE_ORDINAL",
+];
+
+fn usual_variables() -> impl Iterator<Item = (OsString, OsString)> {
+    INHERITED.into_iter().filter_map(|name| Some((name.into(), std::env::var_os(name)?)))
+}
 
 /// The services that the runtimes of all slots share.
 #[derive(Clone, Debug)]
@@ -83,6 +103,7 @@ pub struct RuntimeContext {
     pub(super) is_system_user: bool,
     /// The worker's environment variables that tasks get in addition to the usual ones.
     pub inherited: Vec<(OsString, OsString)>,
+    pub(super) observations: Arc<Observations>,
     /// The further variables for the tasks of transfers.
     pub(super) for_transfers: Vec<(OsString, OsString)>,
     secrets: SecretCache,
@@ -120,6 +141,7 @@ impl RuntimeContext {
             people: People::default(),
             is_system_user: false,
             inherited: Vec::new(),
+            observations: Arc::new(Observations::new(usual_variables())),
             for_transfers: Vec::new(),
             secrets: SecretCache::default(),
             user_fault: None,
@@ -197,6 +219,14 @@ impl RuntimeContext {
                 );
             }
         }
+    }
+
+    /// Gives tasks all variables of this process but Remuda's own.
+    pub(crate) fn inherit_variables(&mut self) {
+        let is_own = |name: &[u8]| name.starts_with(b"REMUDA_") || name.starts_with(b"_REMUDA_");
+        self.inherited =
+            std::env::vars_os().filter(|(name, _)| !is_own(name.as_encoded_bytes())).collect();
+        self.observations = Arc::new(Observations::new(self.inherited.iter().cloned()));
     }
 
     /// Gives transfers this machine's proxies and certificates, and the worker's settings.

@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use node::clock::{Clock, time_of_day};
 use proto::description::{STDIN_INPUT, Start, WORKDIR_INPUT};
+use proto::mirror::RawPath;
+use proto::reads::Trace;
 use proto::status::Cause;
 use template::PlaceholderValues;
 
 use super::cancel::Cancel;
+use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folders::folder::TaskFolder;
 use super::inputs::input_folder::InputFolder;
@@ -27,7 +30,7 @@ use super::task::Task;
 use crate::inputs::placeholders::origin;
 use crate::inputs::{Inputs, JobInputs, LinkTree, Shown};
 use crate::logic::job::JobSpec;
-use crate::spawn::TaskUser;
+use crate::spawn::{Command, Seen, TaskUser};
 
 /// The folders of one task. They must exist until its outputs are collected.
 #[derive(Debug)]
@@ -42,6 +45,10 @@ pub(super) struct Stage {
     pub(super) skips_last_save: bool,
     /// True if it has failed right after going on from a save that its worker made unasked.
     pub(super) doubts_last_save: bool,
+    /// What keeps the task from running under an observer.
+    pub(super) obstacle: Option<String>,
+    /// True if that has shown only now.
+    pub(super) must_begin_again: bool,
 }
 
 impl Stage {
@@ -58,6 +65,8 @@ impl Stage {
             link_tree: None,
             skips_last_save: false,
             doubts_last_save: false,
+            obstacle: None,
+            must_begin_again: false,
         }
     }
 
@@ -70,8 +79,12 @@ impl Stage {
         if self.sources.step.is_none()
             && let Some(step) = view.and_then(|view| view.step.as_ref())
         {
-            self.sources.step =
-                Some(StepTask::find(step, origin(&task.spec.description, task.index)?)?);
+            let mut found = StepTask::find(step, origin(&task.spec.description, task.index)?)?;
+            // In a step of format 5, these braces are text.
+            if step.project.is_some() {
+                found.add_resources(task.spec.description.cpu_milli, task.memory_bytes);
+            }
+            self.sources.step = Some(found);
         }
         Ok(self.sources.step.as_ref().is_none_or(StepTask::runs))
     }
@@ -107,6 +120,60 @@ impl Stage {
         self.sources.patterns =
             filled.map_err(|error| RunError::Task(Cause::OutputFailed, error))?;
         Ok(())
+    }
+
+    /// Tells the observer of a command where the project's files are, or leaves it out.
+    pub(super) fn complete_scope(&self, command: &mut Command) {
+        if self.obstacle.is_some() {
+            command.scope = None;
+        }
+        if let (Some(scope), Some(step)) = (&mut command.scope, &self.sources.step) {
+            scope.project_roots = vec![command.folder.clone().into(), RawPath::of(&step.root)];
+            scope.included = step.included.tops();
+        }
+    }
+
+    /// Returns the trace of a task that has run, and the files of the project that it has missed.
+    pub(super) fn trace_of(
+        &self,
+        context: &RuntimeContext,
+        spec: &JobSpec,
+        seen: Option<Box<Seen>>,
+        is_resumed: bool,
+    ) -> (Trace, Vec<String>) {
+        let is_complete =
+            !is_resumed && seen.as_ref().is_some_and(|seen| seen.trace.gaps.is_empty());
+        let mut seen = *seen.unwrap_or_default();
+        let mut trace = std::mem::take(&mut seen.trace);
+        trace.reads.insert(context.observations.read_of_variables(spec));
+        trace.gaps.extend(
+            self.obstacle.as_ref().map(|it| format!("what tasks have read, because of {it}")),
+        );
+        if is_resumed {
+            trace.gaps.insert("what a task has read before its checkpoint".to_owned());
+        }
+        let Some(step) = &self.sources.step else { return (trace, Vec::new()) };
+        if !is_complete {
+            seen.taken_whole.insert(RawPath::default());
+        }
+        // The worker reads an included file that is an output.
+        let is_output =
+            |top: &RawPath| self.sources.patterns.iter().any(|it| Path::new(it).starts_with(top));
+        seen.taken_whole.extend(step.included.tops().into_iter().filter(is_output));
+        trace.reads.extend(step.included.reads(&seen));
+        (trace, step.included.missed(&seen))
+    }
+
+    /// Makes a trace a part of the task's outputs, if its job is observed.
+    pub(super) fn add_trace(&mut self, context: &RuntimeContext, spec: &JobSpec, mut trace: Trace) {
+        if !spec.description.is_observed() {
+            return;
+        }
+        if let Some(step) = &self.sources.step {
+            trace.add(&step.inherited_trace);
+            trace.is_passed_on = step.rules.is_temporary;
+        }
+        self.sources.trace = Some(context.observations.encode(spec.job, trace));
     }
 
     /// Returns true if the task may have a mount of its own.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::processes::{is_at_rest, is_same, living_below};
+use super::processes::{is_at_rest, is_held_by_tracer, is_same, living_below};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -30,7 +30,9 @@ impl Frozen {
             let known_count = known.len();
             for &(pid, start) in &living {
                 // A process that the task itself has stopped must stay so.
-                if known.insert((pid.as_raw_nonzero(), start)) && !is_at_rest(pid) {
+                if known.insert((pid.as_raw_nonzero(), start))
+                    && (!is_at_rest(pid) || is_held_by_tracer(pid))
+                {
                     _ = kill_process(pid, Signal::STOP);
                     frozen.stopped.push((pid, start));
                 }

@@ -13,12 +13,16 @@ use std::time::Duration;
 use proto::limits::ARGUMENT_BYTES;
 use rustix::process::{Pid, WaitOptions, waitpid};
 
+use super::observer::{Filter, UNSEEN_EXEC};
 use super::wire::Command;
 
 /// The number of retries for an executable that is busy (estimated: that state lasts microseconds).
 const BUSY_TRIES: usize = 5;
 
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
+
+/// `execve` has no such error.
+pub(super) const NO_OBSERVER: i32 = libc::ENOSYS;
 
 /// The stack of the new process, in words of 16 bytes.
 const STACK_WORDS: usize = 2_048;
@@ -31,11 +35,13 @@ struct Launch<'a> {
     environment: Vec<*const c_char>,
     streams: [BorrowedFd<'a>; 3],
     entrance: Option<BorrowedFd<'a>>,
+    filter: Option<Filter>,
     /// The number of the error that kept the program from starting.
     error: Option<i32>,
 }
 
-/// Starts a command as the leader of a new process group. It enters a cgroup through `entrance`.
+/// Starts a command as the leader of a new process group. It enters a cgroup through `entrance`. With a
+/// scope, it stops at its start for an observer; if this machine allows none, the error is [`NO_OBSERVER`].
 ///
 /// A program that was just written is busy while a forked child of its writer still has the
 /// descriptor, which lasts until that child calls `exec`. So a busy program is tried again.
@@ -55,6 +61,7 @@ pub(super) fn launch(
         environment: pointers(&variables),
         streams,
         entrance,
+        filter: command.scope.is_some().then(Filter::new),
         error: None,
     };
     for _ in 0..BUSY_TRIES {
@@ -119,10 +126,20 @@ extern "C" fn become_program(launch: *mut c_void) -> c_int {
         let is_ready = libc::setpgid(0, 0) == 0
             && launch.streams.iter().zip(0..).all(|(it, to)| libc::dup2(it.as_raw_fd(), to) >= 0)
             && libc::chdir(launch.folder.as_ptr()) == 0;
+        if is_ready && launch.filter.as_ref().is_some_and(|filter| filter.enter().is_err()) {
+            launch.error = Some(NO_OBSERVER);
+            return 127;
+        }
         if is_ready {
             let arguments = launch.arguments.as_ptr();
             let environment = launch.environment.as_ptr();
-            libc::execve(launch.program.as_ptr(), arguments, environment);
+            libc::syscall(
+                libc::SYS_execve,
+                launch.program.as_ptr(),
+                arguments,
+                environment,
+                UNSEEN_EXEC,
+            );
         }
     }
     launch.error = io::Error::last_os_error().raw_os_error();

@@ -55,9 +55,12 @@ fn open_reader(stream: &Path) -> io::Result<PipeReader> {
 
 /// Copies what the remaining processes of a task print, such as `tee` in `exec > >(tee log)`. Returns
 /// false if one of them still has a stream open after [`LAST_WORDS`], or if `others_run` holds until then.
+/// `attend` is called whenever `signals` may be readable, and returns true if it has more to do.
 pub(super) fn await_last_words(
     pipes: &mut [StreamPipe; 2],
     others_run: impl Fn() -> bool,
+    signals: Option<BorrowedFd<'_>>,
+    mut attend: impl FnMut() -> io::Result<bool>,
 ) -> io::Result<bool> {
     pipes.iter_mut().for_each(|it| it.writer = None);
     let clock = Clock::start();
@@ -68,7 +71,9 @@ pub(super) fn await_last_words(
         }
         let mut polled =
             Vec::from_iter(open.iter().map(|it| PollFd::new(&it.reader, PollFlags::IN)));
-        match poll(&mut polled, Some(&LOOK)) {
+        polled.extend(signals.map(|it| PollFd::from_borrowed_fd(it, PollFlags::IN)));
+        let timeout = if attend()? { Timespec::default() } else { LOOK };
+        match poll(&mut polled, Some(&timeout)) {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }

@@ -59,6 +59,7 @@ pub(super) struct Process {
     resident_pages: u64,
     is_ended: bool,
     is_stopped: bool,
+    is_held_by_tracer: bool,
 }
 
 impl Process {
@@ -75,6 +76,7 @@ impl Process {
             pid,
             is_ended: matches!(*fields.first()?, "Z" | "X"),
             is_stopped: matches!(*fields.first()?, "T" | "t"),
+            is_held_by_tracer: *fields.first()? == "t",
             parent: fields.get(1)?.parse().ok()?,
             group: fields.get(2)?.parse().ok()?,
             session: fields.get(3)?.parse().ok()?,
@@ -236,6 +238,11 @@ pub(super) fn is_at_rest(pid: Pid) -> bool {
         Process::read(Pid::from_raw(thread.file_name().to_str()?.parse().ok()?)?)
     });
     threads.all(|thread| thread.is_stopped || thread.is_ended)
+}
+
+/// Returns true if a process is stopped for its tracer, which may let it go on at any moment.
+pub(super) fn is_held_by_tracer(pid: Pid) -> bool {
+    Process::read(pid).is_some_and(|process| process.is_held_by_tracer)
 }
 
 /// Returns the children of a process. The kernel's lists may miss one while others end.

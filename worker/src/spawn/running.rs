@@ -239,6 +239,7 @@ mod tests {
                 stdout_error: None,
                 stderr_error: None,
                 is_cut_short: false,
+                seen: None,
             }
         };
         let refused = Answer::NotStarted { id: 7, reason: String::new(), blame: wire::Blame::Task };

@@ -18,6 +18,7 @@ use std::path::Path;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
+use client::reads::Inspector;
 use node::descriptors;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, StatVfsMountFlags, statvfs};
@@ -27,7 +28,8 @@ use rustix::process::{
     set_dumpable_behavior,
 };
 
-use super::launch::launch;
+use super::launch::{NO_OBSERVER, launch};
+use super::observer::{Observer, Seen, needs_privileges};
 use super::pipes::{StreamPipe, await_last_words};
 use super::processes;
 use super::programs::look_up;
@@ -42,6 +44,11 @@ const WAIT_PAUSE: Duration = Duration::from_millis(5);
 
 /// The interval at which orphans are reaped while the process runs.
 const SWEEP: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
+
+/// The most stops of observed processes between two looks at the worker's requests and the pipes.
+const STOPS: usize = 64;
+
+const NO_TRACING: &str = "a worker that may not use ptrace and seccomp, or has Linux before 5.3";
 
 /// The interval at which the helper checks for exits during a grace period.
 const LINGER: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
@@ -85,6 +92,9 @@ pub fn helper_main() -> ExitCode {
         terminated_orphans: HashSet::new(),
         entered: None,
         has_software: false,
+        observer: None,
+        has_more_stops: false,
+        inspector: None,
     };
     let ended = helper.run();
     if let Some(child) = helper.child.take() {
@@ -130,10 +140,14 @@ impl Child {
     }
 
     /// Lets the other processes finish their output, after the leader has exited by itself.
-    fn await_last_words(&mut self) -> io::Result<()> {
+    fn await_last_words(&mut self, mut observer: Option<&mut Observer>) -> io::Result<()> {
         if self.may_have_last_words.replace(false) {
             let others_run = || !processes::attached_descendants().is_empty();
-            self.is_cut_short = !await_last_words(&mut self.pipes, others_run)?;
+            let signals =
+                observer.as_ref().map(|it| it.signals().try_clone_to_owned()).transpose()?;
+            let attend = || observer.as_deref_mut().map_or(Ok(false), pass_on_stops);
+            let signals = signals.as_ref().map(AsFd::as_fd);
+            self.is_cut_short = !await_last_words(&mut self.pipes, others_run, signals, attend)?;
         }
         Ok(())
     }
@@ -147,8 +161,23 @@ impl Child {
     }
 }
 
+/// Lets the processes go on that an observed leader has left. Returns true if more may be stopped.
+fn pass_on_stops(observer: &mut Observer) -> io::Result<bool> {
+    observer.clear_signals();
+    for _ in 0..STOPS {
+        match wait_for(-1, libc::WNOHANG)? {
+            WaitResult::Stopped(pid, status) => observer.on_stop(pid, status),
+            WaitResult::Ended(..) => {}
+            WaitResult::NotYet | WaitResult::Nobody => return Ok(false),
+        }
+    }
+    Ok(true)
+}
+
 /// The result of waiting for a child.
 enum WaitResult {
+    /// This traced process has stopped, with this status.
+    Stopped(Pid, i32),
     /// This child has exited.
     Ended(Pid, Usage),
     /// There are children, but none has exited.
@@ -161,6 +190,7 @@ enum WaitResult {
 fn wait(pid: Pid) -> io::Result<Usage> {
     match wait_for(pid.as_raw_nonzero().get(), 0)? {
         WaitResult::Ended(_, usage) => Ok(usage),
+        WaitResult::Stopped(..) => wait(pid),
         WaitResult::NotYet | WaitResult::Nobody => Err(io::Error::other("it is no child")),
     }
 }
@@ -174,7 +204,7 @@ fn wait_killing(pid: Pid) -> io::Result<Usage> {
         match wait_for(pid.as_raw_nonzero().get(), libc::WNOHANG)? {
             WaitResult::Ended(_, usage) => return Ok(usage),
             WaitResult::Nobody => return Err(io::Error::other("it is no child")),
-            WaitResult::NotYet => processes::kill_children()?,
+            WaitResult::NotYet | WaitResult::Stopped(..) => processes::kill_children()?,
         }
         std::thread::sleep(WAIT_PAUSE);
     }
@@ -200,6 +230,9 @@ fn wait_for(pid: i32, options: i32) -> io::Result<WaitResult> {
         }
     };
     let Some(pid) = Pid::from_raw(waited) else { return Ok(WaitResult::NotYet) };
+    if libc::WIFSTOPPED(status) {
+        return Ok(WaitResult::Stopped(pid, status));
+    }
     let status = ExitStatus::from_raw(status);
     let exit_code = status.code().or(status.signal().map(|signal| -signal)).unwrap_or(-1);
     let micros = |time: libc::timeval| {
@@ -221,6 +254,7 @@ fn end_rest() -> bool {
         loop {
             match wait_for(-1, libc::WNOHANG) {
                 Ok(WaitResult::Ended(..)) => {}
+                Ok(WaitResult::Stopped(pid, _)) => _ = kill_process(pid, Signal::KILL),
                 Ok(WaitResult::NotYet) => break,
                 Ok(WaitResult::Nobody) => return true,
                 Err(_) => return false,
@@ -255,6 +289,11 @@ struct Helper {
     entered: Option<io::Result<()>>,
     /// True if that root has an image or a conda environment.
     has_software: bool,
+    observer: Option<Observer>,
+    /// True if the last sweep has ended before it had all stops.
+    has_more_stops: bool,
+    /// It knows the files of earlier tasks. The observer has it while a task runs.
+    inspector: Option<Inspector>,
 }
 
 impl Helper {
@@ -323,12 +362,18 @@ impl Helper {
     fn wait_for_any(&mut self) -> io::Result<(bool, bool)> {
         let is_running = self.child.is_some();
         let timeout = match is_running {
+            _ if self.has_more_stops => Some(&Timespec { tv_sec: 0, tv_nsec: 0 }),
             true => self.is_reaper.then_some(&SWEEP),
             false => self.lingering.is_some().then_some(&LINGER),
         };
         let child = self.child.as_mut().or(self.lingering.as_mut().map(|it| &mut it.0));
-        let ending =
-            if is_running { child.iter().map(|it| it.ending.as_fd()).next() } else { None };
+        // The exit of an observed child comes among the stops.
+        let ending = match &self.observer {
+            Some(observer) => Some(observer.signals()),
+            None if is_running => child.iter().map(|it| it.ending.as_fd()).next(),
+            None => None,
+        };
+        let has_ending = ending.is_some();
         let pipes = child.iter().flat_map(|it| &it.pipes).map(StreamPipe::reader);
         let all = [self.stream.as_fd()].into_iter().chain(ending).chain(pipes);
         let mut polled: Vec<_> =
@@ -339,7 +384,7 @@ impl Helper {
         }
         let mut ready = polled.iter().map(|it| !it.revents().is_empty());
         let is_readable = ready.next() == Some(true);
-        let has_ended = is_running && ready.next() == Some(true);
+        let has_ended = has_ending && ready.next() == Some(true) && self.observer.is_none();
         if ready.any(|it| it)
             && let Some(child) = child
         {
@@ -354,10 +399,26 @@ impl Helper {
         Ok((is_readable, has_ended))
     }
 
-    /// Reaps all children that have exited.
+    /// Reaps all children that have exited, and lets observed processes go on.
     fn sweep(&mut self) -> io::Result<()> {
+        self.observer.iter().for_each(Observer::clear_signals);
+        self.has_more_stops = false;
+        let mut stop_count = 0;
         loop {
             match wait_for(-1, libc::WNOHANG)? {
+                WaitResult::Stopped(pid, status) => {
+                    // Without an observer, a task has made the helper its tracer by itself.
+                    let Some(observer) = &mut self.observer else { continue };
+                    observer.on_stop(pid, status);
+                    if observer.has_obstacle() {
+                        self.child.iter().for_each(Child::kill);
+                    }
+                    stop_count += 1;
+                    if stop_count == STOPS {
+                        self.has_more_stops = true;
+                        return Ok(());
+                    }
+                }
                 // The leader may have exited just now. Its process ID will not be reused for a long
                 // time.
                 WaitResult::Ended(pid, usage) => {
@@ -418,7 +479,7 @@ impl Helper {
             std::thread::sleep(if self.child.is_some() { WAIT_PAUSE } else { Duration::ZERO });
             return Ok(());
         }
-        child.await_last_words()?;
+        child.await_last_words(None)?;
         // Kill the rest of the group. The unreaped leader keeps the group's ID valid.
         child.kill();
         let usage = wait_killing(child.pid)?;
@@ -429,8 +490,15 @@ impl Helper {
         self.is_terminating = false;
         self.substitutions = None;
         self.terminated_orphans.clear();
-        child.await_last_words()?;
+        self.has_more_stops = false;
+        let is_stopped = !child.may_have_last_words.get();
+        child.await_last_words(self.observer.as_mut())?;
         let left_no_processes = self.is_reaper && end_rest();
+        let seen = self.observer.take().map(|observer| {
+            let (seen, inspector) = observer.finish(is_stopped);
+            self.inspector = Some(inspector);
+            Box::new(seen)
+        });
         let &Usage { exit_code, cpu_us, peak_memory_bytes } = usage;
         child.drain_pipes()?;
         let id = child.id;
@@ -444,6 +512,22 @@ impl Helper {
             stdout_error,
             stderr_error: child.pipes[1].error,
             is_cut_short: child.is_cut_short,
+            seen,
+        })
+    }
+
+    /// Says that a command has not begun, and must be sent again without a scope.
+    fn refuse_to_observe(&mut self, id: u64, obstacle: String) -> io::Result<()> {
+        self.answer(&Answer::Ended {
+            id,
+            exit_code: -libc::SIGKILL,
+            cpu_us: 0,
+            peak_memory_bytes: 0,
+            left_no_processes: true,
+            stdout_error: None,
+            stderr_error: None,
+            is_cut_short: false,
+            seen: Some(Box::new(Seen { obstacle: Some(obstacle), ..Seen::default() })),
         })
     }
 
@@ -468,8 +552,27 @@ impl Helper {
         if let Err((blame, reason)) = self.find_in_root(&mut command) {
             return self.answer(&Answer::NotStarted { id, reason, blame });
         }
+        let program = Path::new(OsStr::from_bytes(&command.program));
+        if command.scope.is_some() && !self.is_reaper {
+            return self.refuse_to_observe(id, NO_TRACING.to_owned());
+        }
+        if command.scope.is_some() && needs_privileges(program) {
+            return self.refuse_to_observe(id, format!("the setuid program {}", program.display()));
+        }
         match start(id, &command, stdin.unwrap_or(&self.nothing), entrance) {
+            Err(error) if command.scope.is_some() && error.raw_os_error() == Some(NO_OBSERVER) => {
+                self.refuse_to_observe(id, NO_TRACING.to_owned())
+            }
             Ok(child) => {
+                if let Some(scope) = command.scope {
+                    let inspector = self.inspector.take().unwrap_or_default();
+                    self.observer = Observer::attach(child.pid, program, *scope, inspector).ok();
+                    if self.observer.is_none() {
+                        child.kill();
+                        end_rest();
+                        return self.refuse_to_observe(id, NO_TRACING.to_owned());
+                    }
+                }
                 let pid = child.pid.as_raw_nonzero().get().unsigned_abs();
                 self.child = Some(child);
                 if report_start { self.answer(&Answer::Started { id, pid }) } else { Ok(()) }
@@ -632,6 +735,7 @@ mod tests {
             print_mark: None,
             has_named_pipes: false,
             pid_file: place("process"),
+            scope: None,
         };
         let nothing = File::open("/dev/null").unwrap();
         let refused = |command: &Command| match start(0, command, &nothing, None) {

@@ -18,6 +18,8 @@ use rustix::net::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::observer::{Scope, Seen};
+
 /// The maximum size of a record. It fits a description's arguments and environment with room to
 /// spare.
 const RECORD_BYTES: usize = 16 << 20;
@@ -80,6 +82,8 @@ pub(crate) struct Command {
     pub(crate) has_named_pipes: bool,
     /// The PID file that identifies the process to a later incarnation.
     pub(crate) pid_file: Vec<u8>,
+    /// Set if the helper must report which paths the processes use.
+    pub(crate) scope: Option<Box<Scope>>,
 }
 
 /// The culprit of a failed start.
@@ -132,6 +136,8 @@ pub(crate) enum Answer {
         stderr_error: Option<i32>,
         /// True if other processes of the task were killed while they could still print.
         is_cut_short: bool,
+        /// Set if the command has a scope.
+        seen: Option<Box<Seen>>,
     },
 }
 

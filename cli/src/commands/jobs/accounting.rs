@@ -9,10 +9,10 @@ use client::Code;
 use node::display::{format_bytes, format_time, utc};
 use proto::time::Duration;
 use remuda::view::{TaskUsage, UsageSummary, csv_text};
-use terminal::connect::{cluster, job_to_read};
 use terminal::failure::Failure;
 use terminal::output::{self, json};
 
+use super::selection::Selection;
 use crate::flags;
 
 /// The number of output bytes buffered before printing.
@@ -26,7 +26,8 @@ const CSV_HEAD: &str = "task,state,exit_code,attempts,attempt,node,start_unix_us
 
 /// Runs `remuda accounting`.
 pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
-    let job = job_to_read(&cluster(&flags.cluster_args)?, &flags.job)?;
+    let selection = Selection::open(flags.file.as_deref(), &flags.cluster_args)?;
+    let job = selection.job(&flags.job)?;
     let status = job.status()?;
     let id = job.id();
     let task_width = status.tasks.saturating_sub(1).to_string().len().max(4);

@@ -1,5 +1,6 @@
 //! `remuda debug`: rebuilds a task on this machine.
 
+use std::ffi::OsString;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -12,23 +13,35 @@ use node::text::quoted;
 use proto::access::OwnerId;
 use proto::description::Runtime;
 use remuda::blocking::Debugged;
-use terminal::connect::{cluster, find, job_to_read};
+use terminal::connect::{find, job_to_read};
 use terminal::failure::{Context, Failure};
 use terminal::output;
 use worker::logic::job::JobSpec;
 use worker::runtime::{Rebuilding, RebuiltTask};
 
+use super::selection::Selection;
 use crate::flags::DebugTask;
 
 pub(crate) fn run(flags: &DebugTask) -> Result<(), Failure> {
-    let named = flags.task.strip_prefix("job:").unwrap_or(&flags.task).rsplit_once('/');
-    let Some((job, Ok(task))) = named.map(|(job, task)| (job, task.parse())) else {
-        return Err(Failure::usage(format!("{:?} names no task", flags.task))
-            .hint("write JOB/TASK, such as last/0; `remuda tasks JOB --failed` lists some"));
-    };
     flags.dir.as_deref().map(refuse_used).transpose()?;
-    let cluster = cluster(&flags.cluster_args)?;
-    let job = job_to_read(&cluster, job)?;
+    let text = flags.task.strip_prefix("job:").unwrap_or(&flags.task);
+    let numbered =
+        text.rsplit_once('/').and_then(|(job, task)| Some((job, task.parse::<u64>().ok()?)));
+    let unnamed = || {
+        Failure::usage(format!("{:?} names no task", flags.task))
+            .hint("write JOB/TASK, such as last/0; `remuda tasks JOB --failed` lists some")
+    };
+    if numbered.is_none() && flags.file.is_none() {
+        return Err(unnamed());
+    }
+    let selection = Selection::open(flags.file.as_deref(), &flags.cluster_args)?;
+    let cluster = &selection.cluster;
+    let (job, task) = match (selection.task(text)?, numbered) {
+        (Some(found), _) => (cluster.job_with_id(found.job), found.task),
+        (None, Some((job, task))) => (job_to_read(cluster, job)?, task),
+        (None, None) => return Err(unnamed()),
+    };
+    let local_masters = selection.flow.as_ref().and_then(|flow| flow.local_masters());
     let Debugged { part, position, description, mut options, script, notes } =
         job.debugged(task, ("--trust-owner", flags.trust_owner))?;
     match description.runtime {
@@ -41,8 +54,12 @@ pub(crate) fn run(flags: &DebugTask) -> Result<(), Failure> {
     }
     output::notes(Code::Debugging, notes);
     options.checkpoint.take_if(|_| flags.fresh);
-    let variables =
-        options.secrets.iter().filter_map(|it| Some((it.into(), std::env::var_os(it)?))).collect();
+    // The tasks of a local flow have the variables of the shell.
+    let is_passed = |name: &OsString| {
+        options.secrets.iter().any(|it| name == it.as_str())
+            || local_masters.is_some() && !name.as_encoded_bytes().starts_with(b"REMUDA_")
+    };
+    let variables = std::env::vars_os().filter(|(name, _)| is_passed(name)).collect();
     let spec = JobSpec {
         job: part,
         task_count: position.0 + 1,
@@ -58,7 +75,8 @@ pub(crate) fn run(flags: &DebugTask) -> Result<(), Failure> {
     let rebuilding = Rebuilding {
         spec,
         task: position,
-        masters: find(&flags.cluster_args)?.addresses,
+        masters: local_masters
+            .map_or_else(|| find(&flags.cluster_args).map(|it| it.addresses), Ok)?,
         variables,
     };
     let place = flags.dir.clone().unwrap_or_else(std::env::temp_dir);

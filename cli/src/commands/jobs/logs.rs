@@ -16,13 +16,14 @@ use proto::ids::{JobId, TaskIndex};
 use proto::segment::TaskOutputs;
 use proto::status::{Cause, JobState, OutputKind, Reason, TaskState};
 use proto::time::Duration;
+use remuda::blocking::Job;
 use remuda::view;
-use runner::flow::LastRun;
-use terminal::connect::{OrFail, cluster, job_to_read};
+use terminal::connect::{OrFail, job_to_read};
 use terminal::failure::Failure;
 use terminal::output::style::Stream;
 use terminal::output::{note, wrote};
 
+use super::selection::Selection;
 use super::waiting::summary;
 use crate::flags::Logs;
 
@@ -31,15 +32,30 @@ const SILENCE: Duration = Duration::from_secs(5);
 
 /// Prints the output of a whole job or of one task.
 pub(crate) fn run(flags: &Logs) -> Result<(), Failure> {
-    let (job, task) = parse(&flags.job)?;
-    let flow =
-        flags.file.as_ref().map(|path| LastRun::find(path, &flags.cluster_args)).transpose()?;
-    let cluster = match &flow {
-        Some(flow) => flow.cluster().clone(),
-        None => cluster(&flags.cluster_args)?,
+    let selection = Selection::open(flags.file.as_deref(), &flags.cluster_args)?;
+    let cluster = &selection.cluster;
+    let Some(tasks) = selection.tasks(&flags.job)? else {
+        let (job, task) = parse(&flags.job)?;
+        return show(flags, cluster.client(), &job_to_read(cluster, job)?, task);
     };
-    let client = cluster.client();
-    let handle = job_to_read(&cluster, job)?;
+    let first = cluster.job_with_id(tasks[0].job);
+    if tasks.iter().all(|task| task.job == tasks[0].job)
+        && first.whole()?.task_count() == tasks.len() as u64
+    {
+        return show(flags, cluster.client(), &first, None);
+    }
+    let shown = tasks.iter().map(|task| {
+        show(flags, cluster.client(), &cluster.job_with_id(task.job), Some(TaskIndex(task.task)))
+    });
+    Failure::last_of(shown.filter_map(Result::err).collect())
+}
+
+fn show(
+    flags: &Logs,
+    client: &Client,
+    handle: &Job,
+    task: Option<TaskIndex>,
+) -> Result<(), Failure> {
     let whole = handle.whole()?;
     let job = whole.summary();
     if let Some(task) = task.filter(|task| task.0 >= job.task_count) {

@@ -10,6 +10,7 @@ pub(super) mod forget;
 pub(super) mod logs;
 pub(super) mod report;
 pub(super) mod retry;
+pub(super) mod selection;
 pub(super) mod submit;
 pub(super) mod tasks;
 pub(super) mod top;

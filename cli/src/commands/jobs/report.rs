@@ -1,17 +1,24 @@
 //! `remuda report`: prints the failures of a job, its use of resources, and advice.
 
+use std::collections::BTreeMap;
+
 use node::display::{format_bytes, format_time, span};
 use proto::time::Duration;
-use remuda::view::{Distribution, Extreme, FailureGroup, Report, plain_text};
-use terminal::connect::{cluster, job_to_read};
+use remuda::FlowStatus;
+use remuda::view::{Distribution, Extreme, FailureGroup, Report, Usage, plain_text};
 use terminal::failure::{Context, Failure};
 use terminal::output::human::Table;
 use terminal::output::{self, json};
 
+use super::selection::Selection;
 use crate::flags;
 
 pub(crate) fn run(flags: &flags::Report) -> Result<(), Failure> {
-    let job = job_to_read(&cluster(&flags.listing.cluster_args)?, &flags.job)?;
+    let selection = Selection::open(flags.file.as_deref(), &flags.listing.cluster_args)?;
+    if let Some(flow) = selection.whole_flow(&flags.job) {
+        return report_steps(&selection, &flow.run().status()?, flags);
+    }
+    let job = selection.job(&flags.job)?;
     let report = if flags.all { job.full_report()? } else { job.report()? };
     match &flags.html {
         Some(path) => {
@@ -21,6 +28,62 @@ pub(crate) fn run(flags: &flags::Report) -> Result<(), Failure> {
         None if flags.listing.json => json::print(&report),
         None => output::print(&text(&report)),
     }
+}
+
+/// Prints the time and memory of each step of a flow, and its failures.
+fn report_steps(
+    selection: &Selection,
+    status: &FlowStatus,
+    flags: &flags::Report,
+) -> Result<(), Failure> {
+    if flags.html.is_some() {
+        return Err(Failure::usage("--html shows one step").hint("name it"));
+    }
+    let mut reports = Vec::new();
+    for step in status.steps.iter().filter(|step| !step.jobs.is_empty()) {
+        let job = selection.job(&step.name)?;
+        reports.push((step, if flags.all { job.full_report()? } else { job.report()? }));
+    }
+    if flags.listing.json {
+        return json::print(&BTreeMap::from_iter(
+            reports.iter().map(|(step, report)| (&step.name, report)),
+        ));
+    }
+    let mut table = Table::new(&[
+        "step",
+        "done",
+        "failed",
+        "blocked",
+        "measured",
+        "median time",
+        "most time",
+        "all time",
+        "most memory",
+    ]);
+    let mut failed = String::new();
+    for (step, report) in &reports {
+        let Usage { tasks, wall_us, peak_memory_bytes, .. } = &report.usage;
+        let mut cells = vec![step.name.clone()];
+        cells.extend([step.done, step.failed, step.blocked, *tasks].map(|count| count.to_string()));
+        if *tasks > 0 {
+            let times = [wall_us.statistics.p50, wall_us.statistics.max, wall_us.statistics.sum];
+            cells.extend(times.map(|us| format_time(Duration::from_micros(us))));
+            cells.push(format_bytes(peak_memory_bytes.statistics.max));
+        } else {
+            cells.extend(["-"; 4].map(String::from));
+        }
+        table.row(cells);
+        if step.failed > 0 {
+            failed += &format!("\n{}: {}", step.name, failures(report));
+        }
+    }
+    output::print(&format!(
+        "flow {}, run {}: {}\n{}{failed}",
+        status.flow,
+        status.run,
+        status.state,
+        table.render()
+    ))
 }
 
 pub(crate) fn text(report: &Report) -> String {

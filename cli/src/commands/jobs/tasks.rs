@@ -8,11 +8,11 @@ use node::display::{format_bytes, span};
 use node::text::first_few;
 use remuda::blocking::Job;
 use remuda::view::{Checkpoint, TaskRun, TaskState};
-use terminal::connect::{cluster, job_to_read};
 use terminal::failure::Failure;
 use terminal::output::human::Table;
 use terminal::output::{self, json};
 
+use super::selection::Selection;
 use crate::flags::Tasks;
 
 const STATES: [TaskState; 4] =
@@ -23,10 +23,25 @@ const SINGLE_TASKS: u64 = 100;
 
 /// Runs `remuda tasks`.
 pub(crate) fn run(flags: &Tasks) -> Result<(), Failure> {
-    let job = job_to_read(&cluster(&flags.listing.cluster_args)?, &flags.job)?;
+    let selection = Selection::open(flags.file.as_deref(), &flags.listing.cluster_args)?;
+    let Some(flow) = selection.whole_flow(&flags.job) else {
+        return list(&selection.job(&flags.job)?, flags);
+    };
+    if flags.listing.json {
+        return Err(Failure::usage("--json lists the tasks of one step")
+            .hint("name it, or use `remuda status --json`"));
+    }
+    for step in flow.run().status()?.steps.iter().filter(|step| !step.jobs.is_empty()) {
+        output::print(&format!("{}:\n", step.name))?;
+        list(&selection.job(&step.name)?, flags)?;
+    }
+    Ok(())
+}
+
+fn list(job: &Job, flags: &Tasks) -> Result<(), Failure> {
     // The masters do not know which dispatched tasks are running.
     if flags.running || flags.state.as_deref() == Some("running") {
-        return list_running(&job, flags.listing.json);
+        return list_running(job, flags.listing.json);
     }
     let state = STATES.into_iter().find(|it| flags.state.as_deref() == Some(it.name()));
     let state = state.or(flags.failed.then_some(TaskState::Failed));

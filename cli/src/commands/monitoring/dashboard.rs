@@ -6,15 +6,16 @@ use client::Code;
 use gateway::config::USUAL_PORT;
 use gateway::{Dashboard, Links, PublicUrl};
 use remuda::Uuid;
-use terminal::connect::cluster;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
+use crate::commands::jobs::selection::Selection;
 use crate::flags;
 
 pub(crate) fn run(flags: &flags::Dashboard) -> Result<(), Failure> {
-    let cluster = cluster(&flags.cluster_args)?;
-    let find = |job: &str| cluster.job(job)?.status().map(|it| it.job);
+    let selection = Selection::open(flags.file.as_deref(), &flags.cluster_args)?;
+    let cluster = selection.cluster.clone();
+    let find = |job: &str| Ok::<_, Failure>(selection.job(job)?.status()?.job);
     let job = flags.job.as_deref().map(find).transpose()?;
     let listen = |port| Dashboard::listen(port, flags.url.clone());
     let port = flags.port.unwrap_or(USUAL_PORT);

@@ -103,6 +103,7 @@ fn entry_of(
         RowFile::OfProject { path, included } => {
             let mut options = options.clone();
             options.set_workdir(&included);
+            options.leaves_out_litter = true;
             local_entry(&path, &options, storing, notes)
         }
         RowFile::Stored(entry) => Ok(entry),

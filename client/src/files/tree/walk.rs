@@ -49,6 +49,8 @@ pub struct FolderOptions {
     pub is_workdir: bool,
     /// The paths inside a working folder that it takes all the same.
     pub included: Vec<PathBuf>,
+    /// True to leave out caches and editors' files.
+    pub leaves_out_litter: bool,
     /// True to fail at a socket, pipe or device.
     pub is_strict: bool,
 }
@@ -170,6 +172,9 @@ impl Walk<'_> {
             let found = found.map_err(failed)?;
             let name = found.file_name();
             if self.options.is_workdir && name == LOCAL_FOLDER {
+                continue;
+            }
+            if self.options.leaves_out_litter && proto::reads::is_litter(name.as_bytes()) {
                 continue;
             }
             let inner = EntryPaths {

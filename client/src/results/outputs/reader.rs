@@ -13,7 +13,7 @@ use super::left_files::Audience;
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::whole::WholeJob;
-use crate::results::output_paths::{OutputAt, all_outputs, at};
+use crate::results::output_paths::{OutputAt, all_with_notices, at};
 use crate::results::sections::begin_segment;
 use crate::results::segment_map::{SegmentCache, SegmentMap};
 
@@ -58,6 +58,17 @@ impl ResultReader {
 
     /// Returns the outputs of a task that is done, as its segment lists them.
     pub fn outputs(&self, client: &Client, task: u64) -> Result<Vec<Output>, ClientError> {
+        let mut outputs = self.outputs_with_trace(client, task)?;
+        outputs.retain(|output| !output.is_trace());
+        Ok(outputs)
+    }
+
+    /// Also returns those in which the worker has recorded what the task has read.
+    pub fn outputs_with_trace(
+        &self,
+        client: &Client,
+        task: u64,
+    ) -> Result<Vec<Output>, ClientError> {
         let is_coming = |state: &mut State| {
             state
                 .lacking_segment(task)
@@ -80,7 +91,9 @@ impl ResultReader {
                 segments.read.take_copy(segment, &bytes);
             }
         }
-        state.outputs(client, task)
+        let mut outputs = state.outputs(client, task)?;
+        outputs.retain(|output| !output.is_notices());
+        Ok(outputs)
     }
 
     /// Returns the output at `TASK[/PATH]` of a task that is done.
@@ -177,7 +190,7 @@ impl Segments {
     /// Returns `None` if no segment is known for the task.
     fn outputs(&mut self, client: &Client, task: u64) -> Result<Option<Vec<Output>>, ClientError> {
         let Some(segment) = self.of(task) else { return Ok(None) };
-        let (all, _) = self.read.load(client, segment, task, all_outputs)?;
+        let (all, _) = self.read.load(client, segment, task, all_with_notices)?;
         let found = all.binary_search_by_key(&task, |it| it.task_index);
         Ok(Some(found.map(|at| all[at].outputs.clone()).unwrap_or_default()))
     }

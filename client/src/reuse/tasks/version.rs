@@ -80,13 +80,23 @@ impl<'a> Version<'a> {
         Ok(Version { job, options, replica_count, unread, tasks, line_numbers })
     }
 
-    /// Names the first thing that all tasks share and that `old` has in another way.
-    pub(super) fn difference(&self, old: &Version<'_>, trees: &mut Trees<'_>) -> Option<String> {
+    /// Names the first thing that all tasks share and that `old` has in another way. If the user `accepts` their
+    /// changes, the command, its variables and the files of `--workdir` do not count.
+    pub(super) fn difference(
+        &self,
+        old: &Version<'_>,
+        trees: &mut Trees<'_>,
+        accepts: bool,
+    ) -> Option<String> {
+        if accepts {
+            let of_options = self.other_option(old).map(str::to_owned);
+            return of_options.or_else(|| self.other_shared_input(old, trees, Some(WORKDIR_INPUT)));
+        }
         self.other_command(old)
             .map(str::to_owned)
             .or_else(|| self.other_variable(old))
             .or_else(|| self.other_option(old).map(str::to_owned))
-            .or_else(|| self.other_shared_input(old, trees))
+            .or_else(|| self.other_shared_input(old, trees, None))
     }
 
     fn other_command(&self, old: &Version<'_>) -> Option<&'static str> {
@@ -152,8 +162,14 @@ impl<'a> Version<'a> {
     }
 
     /// Both jobs have inputs of the same names.
-    fn other_shared_input(&self, old: &Version<'_>, trees: &mut Trees<'_>) -> Option<String> {
-        let mut inputs = self.job.inputs.iter().zip(&old.job.inputs);
+    fn other_shared_input(
+        &self,
+        old: &Version<'_>,
+        trees: &mut Trees<'_>,
+        ignored: Option<&str>,
+    ) -> Option<String> {
+        let inputs = self.job.inputs.iter().zip(&old.job.inputs);
+        let mut inputs = inputs.filter(|(own, _)| Some(own.name.as_str()) != ignored);
         let (own, other) =
             inputs.find(|(own, other)| own.entry.is_empty() && own.source != other.source)?;
         let name = &own.name;

@@ -6,17 +6,19 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use client::logic::files::FilePlanner;
 use client::{Code, write_notice};
 use node::descriptors::path_of;
 use node::display::format_bytes;
 use proto::description::RESULT_OUTPUT;
 use proto::limits::{OUTPUTS_PER_TASK, PACKED_OUTPUT_BYTES, PACKED_TASK_BYTES};
-use proto::segment::{NOTICES_OUTPUT, Output, OutputContent, OutputEntry};
+use proto::reads::{PACKED_TRACE_BYTES, TRACE_OUTPUTS};
+use proto::segment::{NOTICES_MODE, NOTICES_OUTPUT, Output, OutputContent, OutputEntry};
 use proto::status::{Cause, OutputKind, TaskState};
 use rustix::fs::{FileType, fstat};
 
@@ -39,9 +41,15 @@ use crate::spawn::TaskUser;
 /// The maximum number of notes about one task's outputs. A final note counts the rest.
 const NOTES: usize = 20;
 
-/// The bytes available for names and contents, after the notices and the entries for the streams and a tree.
-const SPACE: usize =
-    PACKED_TASK_BYTES - NOTICES_BYTES - 5 * (size_of::<OutputEntry>() + NOTICES_OUTPUT.len());
+/// The bytes available for names and contents, after the notices, the trace, and the entries for the streams and a tree.
+const SPACE: usize = PACKED_TASK_BYTES
+    - NOTICES_BYTES
+    - PACKED_TRACE_BYTES
+    - OWN_TRACE_BYTES
+    - 8 * (size_of::<OutputEntry>() + NOTICES_OUTPUT.len());
+
+/// The most bytes that are packed of the part of a trace that a task shares with no other.
+const OWN_TRACE_BYTES: usize = 8 << 10;
 
 /// The sizes up to which a cancelled attempt tries to keep its files, if not all have room.
 const SMALLER_FILES: [u64; 2] = [64 << 20, PACKED_OUTPUT_BYTES as u64];
@@ -327,7 +335,51 @@ impl<'a> Gathering<'a> {
         if is_tree {
             self.move_into_tree();
         }
+        if is_done && let Some(parts) = &sources.trace {
+            let most_packed = [PACKED_TRACE_BYTES, OWN_TRACE_BYTES];
+            for ((name, bytes), most) in TRACE_OUTPUTS.into_iter().zip(parts).zip(most_packed) {
+                let content = if bytes.len() <= most {
+                    OutputContent::Packed(bytes.clone())
+                } else {
+                    self.store_trace(name, bytes, folder)?
+                };
+                let kind = OutputKind::File;
+                self.outputs.push(Output {
+                    kind,
+                    name: name.into(),
+                    mode: NOTICES_MODE,
+                    is_cut: false,
+                    content,
+                });
+            }
+        }
         Ok((listing, of_dropped))
+    }
+
+    fn store_trace(
+        &mut self,
+        name: &str,
+        bytes: &[u8],
+        folder: &TaskFolder,
+    ) -> Result<OutputContent, OutputError> {
+        let path = folder.path().join(name);
+        // The outputs are listed again after an outage.
+        _ = std::fs::remove_file(&path);
+        File::create_new(&path)?.write_all(bytes)?;
+        let root = open_root(folder.path())?.into();
+        let place = OutputFile {
+            name: name.into(),
+            root,
+            path: name.into(),
+            is_private: true,
+            is_shared: false,
+        };
+        let file = place.open()?;
+        let plan = FilePlanner::plan(bytes)
+            .map_err(|error| OutputError::of_client(name.as_bytes(), &error.into()))?;
+        let content = OutputContent::File { file: plan.file, length: plan.length };
+        self.delivery.add(place, plan, file, self.cancel)?;
+        Ok(content)
     }
 
     fn add(

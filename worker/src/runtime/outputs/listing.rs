@@ -20,6 +20,7 @@ use node::keys::holds_keys_with;
 use proto::description::PATH_BYTES;
 use proto::flow::{self, TimesByPath};
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
+use proto::reads::TRACE_OUTPUTS;
 use proto::tree::ModificationTime;
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
 use template::pattern::Pattern;
@@ -69,6 +70,8 @@ pub(crate) struct Sources {
     pub(crate) mirror: Option<Mirror>,
     pub(crate) leftovers: Option<Leftovers>,
     pub(crate) step: Option<StepTask>,
+    /// The contents of the [`TRACE_OUTPUTS`].
+    pub(crate) trace: Option<[Vec<u8>; 2]>,
 }
 
 /// The files of a task that nobody changes after its end, so that they can be stored later, and cached.
@@ -544,6 +547,7 @@ impl<'a> Listing<'a> {
     fn separate_names(&mut self) {
         let mut files: BTreeSet<Vec<u8>> = STREAMS.map(<[u8]>::to_vec).into();
         files.insert(proto::segment::NOTICES_OUTPUT.to_vec());
+        files.extend(TRACE_OUTPUTS.map(Vec::from));
         let mut folders = BTreeSet::new();
         for Listed { name, kind, .. } in &mut self.listed {
             let mut free = Vec::new();

@@ -11,20 +11,21 @@ use client::find;
 use node::clock::time_of_day;
 use proto::description::{
     ALL_CPUS, DEFAULT_CPU_MILLI, DEFAULT_UMASK, FOR_GET_VARIABLE, IN_START_FOLDER,
-    NUMBERING_VARIABLE, Program, Runtime as RuntimeKind, SLOT_VARIABLE, STDIN_INPUT,
-    THREADS_VARIABLE, UMASK_VARIABLE, memory_variable,
+    NUMBERING_VARIABLE, OBSERVE_VARIABLE, Program, Runtime as RuntimeKind, SLOT_VARIABLE,
+    STDIN_INPUT, THREADS_VARIABLE, UMASK_VARIABLE, memory_variable,
 };
 use proto::flow::SearchPath;
 use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
 use template::PlaceholderValues;
 
+use super::observation::scope_of;
 use super::software::Software;
 use super::startup::DEFAULT_PATH;
 use crate::gpus::keep_one_variable;
 use crate::inputs::JobInputs;
 use crate::runtime::cancel::Cancel;
-use crate::runtime::context::RuntimeContext;
+use crate::runtime::context::{INHERITED, RuntimeContext};
 use crate::runtime::error::RunError;
 use crate::runtime::folders::folder::TaskFolder;
 use crate::runtime::mirrors::mirror::Mirror;
@@ -32,21 +33,6 @@ use crate::runtime::task::Task;
 use crate::spawn::processes::{OUTPUTS_VARIABLE, PID_FILE};
 use crate::spawn::programs::look_up;
 use crate::spawn::{Command, Spawner};
-
-/// The environment variables that tasks inherit from the worker. Programs from environment modules
-/// need the fifth, and a batch system assigns GPUs through the rest.
-const INHERITED: [&str; 10] = [
-    "PATH",
-    "HOME",
-    "LANG",
-    "TZ",
-    "LD_LIBRARY_PATH",
-    "CUDA_DEVICE_ORDER",
-    "CUDA_VISIBLE_DEVICES",
-    "ROCR_VISIBLE_DEVICES",
-    "HIP_VISIBLE_DEVICES",
-    "GPU_DEVICE_ORDINAL",
-];
 
 /// The maximum total size of the arguments. It equals Linux's own cap of three quarters of the
 /// default stack, regardless of a process's limits. Without it, substituting a long line many times
@@ -84,6 +70,12 @@ impl Invocation<'_> {
         };
         let mut environment = shared_environment(self.folder, self.context, self.software);
         self.mirror.inspect(|mirror| mirror.set_variables(&mut environment, self.folder));
+        let spec = self.task.spec;
+        let scope = if spec.description.is_observed() {
+            Some(scope_of(spec, &self.context.spawner, environment.get(OsStr::new("PATH"))).into())
+        } else {
+            None
+        };
         environment.extend(self.variables());
         keep_one_variable(&mut environment, self.task.devices);
         if let Some(step) = self.view.and_then(|view| view.step.as_ref())
@@ -94,7 +86,16 @@ impl Invocation<'_> {
         environment.remove(OsStr::new(FOR_GET_VARIABLE));
         environment.remove(OsStr::new(NUMBERING_VARIABLE));
         environment.remove(OsStr::new(UMASK_VARIABLE));
+        environment.remove(OsStr::new(OBSERVE_VARIABLE));
+        let included =
+            self.view.and_then(|view| view.step.as_ref()?.project.as_ref()?.program.as_ref());
+        let mut included = included.map(|path| self.start.join(path));
         let fetched = self.view.and_then(|view| view.program.as_ref());
+        // A retry may have another program.
+        if spec.description.retry.is_some() && !has_same_bytes(included.as_deref(), fetched) {
+            included = None;
+        }
+        let fetched = included.as_ref().or(fetched);
         let (program, name) = match (program, fetched) {
             // The spawn helper runs the worker's build, even if its file has been replaced.
             _ if self.task.spec.options.is_transfer => {
@@ -137,6 +138,7 @@ impl Invocation<'_> {
             folder,
             stdin,
             umask,
+            scope,
             ..command_in(self.folder, program, environment)
         })
     }
@@ -174,14 +176,18 @@ impl Invocation<'_> {
         let line = line.map(|line| ("REMUDA_LINE".into(), OsString::from_vec(line)));
         let devices = self.task.devices.iter().map(|(name, value)| (name.into(), value.into()));
         let jobs = jobs.chain(self.folder.secrets.variables());
-        let of_transfer =
-            if self.task.spec.options.is_transfer { &self.context.for_transfers[..] } else { &[] };
+        let mut of_transfer = Vec::new();
+        if self.task.spec.options.is_transfer {
+            of_transfer.clone_from(&self.context.for_transfers);
+            of_transfer
+                .push(client::reads::variable_for_inspection(&self.context.observations.variables));
+        }
         // Reuse in a flow compares neither the place of a row, nor its unused columns.
         let is_hidden = |name: &OsString| {
             self.step_arguments.is_some() && (name == "REMUDA_INDEX" || name == "REMUDA_LINE")
         };
         own.chain(jobs)
-            .chain(of_transfer.iter().cloned())
+            .chain(of_transfer)
             .chain(devices)
             .chain(remudas)
             .chain(line)
@@ -205,6 +211,10 @@ impl Invocation<'_> {
         let slot = (SLOT_VARIABLE.into(), (self.task.slot + 1).to_string().into());
         offsets.split(' ').filter_map(number).chain([slot]).collect()
     }
+}
+
+fn has_same_bytes(one: Option<&Path>, other: Option<&PathBuf>) -> bool {
+    one.zip(other).is_some_and(|(one, other)| std::fs::read(one).ok() == std::fs::read(other).ok())
 }
 
 fn check_lengths(arguments: &[Vec<u8>]) -> Result<(), String> {
@@ -317,6 +327,7 @@ pub(crate) fn command_in(
         print_mark: None,
         has_named_pipes: folder.has_checkpoints,
         pid_file: into_bytes(folder.path().join(PID_FILE)),
+        scope: None,
     }
 }
 

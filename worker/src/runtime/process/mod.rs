@@ -4,6 +4,7 @@ pub(crate) mod conclusion;
 pub(crate) mod cut_off_watch;
 pub(crate) mod invocation;
 pub(crate) mod memory;
+pub(crate) mod observation;
 pub(crate) mod overlap;
 pub(crate) mod program_watch;
 pub(crate) mod secrets;

@@ -20,7 +20,7 @@ use crate::runtime::error::RunError;
 use crate::runtime::folders::disk_watch::DiskWatch;
 use crate::runtime::folders::folder::TaskFolder;
 use crate::runtime::task::Task;
-use crate::spawn::{Answer, Blame, Running};
+use crate::spawn::{Answer, Blame, Running, Seen};
 
 /// The interval between checks of a task's memory and output size.
 pub(crate) const SAMPLE: Duration = Duration::from_millis(100);
@@ -49,6 +49,7 @@ pub(crate) struct Ended {
     pub(crate) was_full: bool,
     /// False if a limit or a full disk may have damaged the task's files.
     pub(crate) has_whole_files: bool,
+    pub(crate) seen: Option<Box<Seen>>,
 }
 
 impl Ended {
@@ -60,6 +61,7 @@ impl Ended {
         left_no_processes: true,
         was_full: false,
         has_whole_files: true,
+        seen: None,
     };
 }
 
@@ -199,6 +201,7 @@ impl<'a> Supervision<'a> {
                     stdout_error,
                     stderr_error,
                     is_cut_short,
+                    seen,
                     ..
                 }) => {
                     if let Some(error) = stdout_error.map(std::io::Error::from_raw_os_error) {
@@ -228,6 +231,7 @@ impl<'a> Supervision<'a> {
                         left_no_processes,
                         was_full,
                         has_whole_files,
+                        seen,
                     });
                 }
                 None => {
@@ -277,6 +281,7 @@ impl<'a> Supervision<'a> {
             left_no_processes: false,
             was_full: self.disk.was_full,
             has_whole_files: false,
+            seen: None,
         })
     }
 

@@ -6,19 +6,21 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use client::{Client, Selection};
-use proto::description::{JobDescription, Options};
-use proto::flow::{InputKind, Outcome, Report, Skip, StepRules};
+use proto::description::{ALL_CPUS, JobDescription, Options};
+use proto::flow::{INPUTS_FOLDER, InputKind, Outcome, Report, Skip, StepRules, words_of_value};
 use proto::ids::FileId;
 use proto::ids::TaskIndex;
 use proto::limits::ARGUMENT_BYTES;
-use proto::segment::Output;
+use proto::reads::{FileState, State, Trace};
+use proto::segment::{Output, OutputContent};
 use proto::status::{Cause, OutputKind};
 use proto::time::Duration;
 use template::command::{Filling, fill_arguments};
 
+use super::included::Included;
 use super::step_folder::{self, Form};
 use super::step_layout::{StepLayout, lay_out};
 use super::step_times;
@@ -36,6 +38,9 @@ pub(crate) struct StepTask {
     pub(crate) report: Report,
     pub(crate) rules: StepRules,
     pub(crate) checkpoint: Option<FileId>,
+    pub(crate) included: Included,
+    /// The reads of the temporary tasks whose outputs it has.
+    pub(crate) inherited_trace: Trace,
     step: String,
     title: String,
     /// The values of its placeholders.
@@ -50,14 +55,19 @@ pub(crate) struct StepTask {
 
 impl StepTask {
     pub(crate) fn find(step: &StepInputs, origin: TaskIndex) -> Result<StepTask, InputError> {
-        let FoundInputs { task, report, files } = step.find(origin)?;
+        let FoundInputs { task, report, files, inherited_trace } = step.find(origin)?;
         let values = report.values.clone().into_iter().chain(task.values);
         let mut found = StepTask {
             rules: step.plan.rules.clone(),
             checkpoint: task.checkpoint,
             step: step.plan.name.clone(),
             title: report.with_pieces(&task.title, " "),
-            values: values.map(|(name, value)| (name, vec![value.into_bytes()])).collect(),
+            values: values
+                .map(|(name, value)| {
+                    (name, words_of_value(&value).into_iter().map(Vec::from).collect())
+                })
+                .collect(),
+            inherited_trace,
             report,
             ..StepTask::default()
         };
@@ -83,10 +93,11 @@ impl StepTask {
             if rule.kind == InputKind::List {
                 found.values.insert(format!("inputs:{}", rule.name), paths);
             } else {
-                // An absent input still takes its place among the arguments.
-                found
-                    .values
-                    .insert(format!("input:{}", rule.name), vec![paths.pop().unwrap_or_default()]);
+                // In a step of format 5, an absent input is an empty argument.
+                if paths.is_empty() && step.project.is_none() {
+                    paths.push(Vec::new());
+                }
+                found.values.insert(format!("input:{}", rule.name), paths);
             }
         }
         let first_parts =
@@ -97,8 +108,43 @@ impl StepTask {
                 client::content_id(file).map_err(|error| unreadable("an input", &error))?;
             found.contents.insert(file.name.clone(), content);
         }
+        let is_included = |output: &&Output| {
+            !Path::new(OsStr::from_bytes(&output.name)).starts_with(INPUTS_FOLDER)
+        };
+        let entries = layout.outputs.iter().filter(is_included).map(|output| {
+            let state = match (output.kind, &output.content) {
+                (OutputKind::Link, OutputContent::Packed(target)) => {
+                    State::Link { target: target.clone().into(), state: State::Opaque.into() }
+                }
+                (OutputKind::Folder, _) => State::Folder,
+                _ => State::File(FileState {
+                    length: client::output_length(output),
+                    is_executable: output.mode & 0o111 != 0,
+                    content: found.contents.get(&output.name).copied(),
+                    stamp: None,
+                }),
+            };
+            (output.name.clone().into(), state)
+        });
+        found.included = Included::new(
+            found.step.clone(),
+            entries.collect(),
+            step.project.clone().unwrap_or_default(),
+        );
         found.layout = layout;
         Ok(found)
+    }
+
+    /// Adds `{cpus}` and `{mem}`, unless columns have these names.
+    pub(crate) fn add_resources(&mut self, cpu_milli: u32, memory_bytes: u64) {
+        let cpus = if cpu_milli == ALL_CPUS {
+            std::thread::available_parallelism().map_or(1, usize::from) as u64
+        } else {
+            cpu_milli.div_ceil(1_000).into()
+        };
+        for (name, amount) in [("cpus", cpus), ("mem", memory_bytes >> 20)] {
+            self.values.entry(name.to_owned()).or_insert_with(|| vec![amount.to_string().into()]);
+        }
     }
 
     pub(crate) fn runs(&self) -> bool {
