@@ -30,6 +30,7 @@ const OTHER_MODULES: &[(&str, &str)] = &files![
     "overview.js",
     "rows.js",
     "server.js",
+    "steps.js",
     "storage.js",
     "task.js"
 ];

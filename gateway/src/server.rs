@@ -12,7 +12,6 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use node::stop::Stop;
-use remuda::Uuid;
 use remuda::blocking::Cluster;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -181,14 +180,13 @@ fn accept(
 }
 
 impl Links {
-    /// Returns a link to a job or to the overview. It works once, within five minutes. The secret is
+    /// Returns a link to a page, such as `jobs/UUID`; the empty one is the overview. It works once, within five minutes. The secret is
     /// in the fragment, which browsers never send.
-    pub fn issue(&self, job: Option<Uuid>) -> io::Result<String> {
+    pub fn issue(&self, page: &str) -> io::Result<String> {
         let secret = self
             .secrets
             .issue(Grant::Link, Holder::OWN)
             .map_err(|it| io::Error::other(it.error))?;
-        let page = job.map(|it| format!("jobs/{it}")).unwrap_or_default();
         Ok(format!("{}#/{page}?login={secret}", self.base))
     }
 }

@@ -141,6 +141,7 @@ export type FlowRow = {
 export type FlowStatus = {
   failed: Array<FlowRow>;
   flow: string;
+  id: string;
   project: string;
   run: number;
   skipped: Array<FlowRow>;
@@ -471,12 +472,14 @@ export type Statistics = {
 export type StepStatus = {
   blocked: number;
   cancelled: number;
+  command: string;
   done: number;
   failed: number;
   has_ended: boolean;
   is_dropped: boolean;
   jobs: Array<string>;
   name: string;
+  needs: Array<string>;
   running: number;
   skipped: number;
   tasks: number | null;

@@ -96,10 +96,11 @@ function flowTable(flows) {
                 ? h("small", " dropped")
                 : step.tasks !== null && ` ${count(step.done)}/${count(step.tasks)}`,
             step.failed > 0 && h("span.bad", ` ${count(step.failed)} failed`),
+            step.blocked > 0 && h("small", ` ${count(step.blocked)} blocked`),
         ]);
         return [
             [
-                named(flow.flow),
+                link(`#/flows/${flow.id}`, named(flow.flow)),
                 h("small", ` run ${flow.run}`),
                 element("code.started", { title: flow.project }, named(flow.project)),
             ],

@@ -10,6 +10,7 @@ import { jobsPage } from "./jobs.js";
 import { overviewPage } from "./overview.js";
 import { button, empty, head, trouble } from "./parts.js";
 import { currentLogin, logIn, logOut, track, updates } from "./server.js";
+import { flowPage } from "./steps.js";
 import { storagePage, usagePage } from "./storage.js";
 import { taskPage } from "./task.js";
 
@@ -33,6 +34,7 @@ function page() {
     const { parts: [name, job, , task], query } = address();
     if (name === "jobs" && task) return taskPage(job, task, query);
     if (name === "jobs") return job ? jobPage(job, query) : jobsPage(query);
+    if (name === "flows" && job) return flowPage(job);
     if (name === "cluster") return job ? nodePage(job) : clusterPage();
     if (name === "events") return eventsPage(query);
     if (name === "storage") return job ? usagePage() : storagePage(query);

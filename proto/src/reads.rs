@@ -9,11 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::FileId;
 use crate::mirror::{PYTHON_CACHE, RawPath};
 
-/// The outputs with the two parts of a task's [`Trace`]. The first has what it shares with other tasks, so that
-/// storage has this once. Readers of the task's files see neither.
-pub const TRACE_OUTPUTS: [&str; 2] = [".remuda-shared-reads", ".remuda-reads"];
-
-/// A longer shared part is stored as a file, which all tasks that have it refer to.
+/// A longer shared part of a trace is stored as a file, which all tasks that have it refer to.
 pub const PACKED_TRACE_BYTES: usize = 512;
 
 /// The first argument that makes the worker's program read a list of [`Read`]s, and print their present [`State`]s.

@@ -33,8 +33,12 @@ pub const TREE_OUTPUT: &[u8] = b"stdout/outputs";
 /// the task's files do not see it.
 pub const NOTICES_OUTPUT: &[u8] = b".remuda-notices";
 
-/// Its mode, which tells it from a task's own file of that name in the results of earlier releases.
+/// Its mode and that of the [`TRACE_OUTPUTS`], which tells it from a task's own file of that name in the results of earlier releases.
 pub const NOTICES_MODE: u16 = 0o445;
+
+/// The outputs with the two parts of a task's [`Trace`](crate::reads::Trace). The first has what it shares with other tasks, so that
+/// storage has this once. Readers of the task's files see neither.
+pub const TRACE_OUTPUTS: [&str; 2] = [".remuda-shared-reads", ".remuda-reads"];
 
 /// The beginning of each line by which a worker says in a task's standard error why it is not done.
 /// Workers up to 0.5.0 have stored their notices in such lines too.
@@ -169,11 +173,10 @@ impl Output {
         self.mode == NOTICES_MODE && self.name == NOTICES_OUTPUT
     }
 
-    /// Returns true for one of the [`TRACE_OUTPUTS`](crate::reads::TRACE_OUTPUTS).
+    /// Returns true for one of the [`TRACE_OUTPUTS`].
     #[must_use]
     pub fn is_trace(&self) -> bool {
-        self.mode == NOTICES_MODE
-            && crate::reads::TRACE_OUTPUTS.iter().any(|name| self.name == name.as_bytes())
+        self.mode == NOTICES_MODE && TRACE_OUTPUTS.iter().any(|name| self.name == name.as_bytes())
     }
 
     /// Returns the number of bytes that the output takes in a segment.

@@ -380,12 +380,16 @@ class Client:
         variables: Mapping[str, object] | None = None,
         *,
         fresh: str | Iterable[str] = (),
+        accept: bool | str | Iterable[str] = False,
+        until: str | Iterable[str] = (),
     ) -> FlowRun:
-        """Submits a file with `flow = "NAME"`. `variables` and `fresh` are `--set` and `--fresh`."""
+        """Submits a file with `flow = "NAME"`. `variables` is `--set`, and the others are the flags of these names."""
         texts = {name: variable_text(value) for name, value in (variables or {}).items()}
-        fresh = [fresh] if isinstance(fresh, str) else list(fresh)
+        # The empty name stands for all steps.
+        accepted = [""] * accept if isinstance(accept, bool) else accept
+        lists = ([it] if isinstance(it, str) else list(it) for it in (fresh, accepted, until))
         return FlowRun(
-            _native.FlowRun.submit(self._connection().native, os.fspath(path), texts, fresh)
+            _native.FlowRun.submit(self._connection().native, os.fspath(path), texts, *lists)
         )
 
     def flow_run(self, path: StrPath) -> FlowRun:

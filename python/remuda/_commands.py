@@ -39,6 +39,7 @@ class _Options(JobArguments, ProgramArguments, total=False):
     workdir: StrPath | None
     include: StrPath | Iterable[StrPath]
     reuse: bool | Literal["tasks", "rows"]
+    accept: bool
     umask: int
 
 
@@ -122,6 +123,7 @@ class Request:
     name: str | None = None
     id: str | None = None
     reuse: str | None = None
+    accept: bool = False
     umask: int = 0o022
 
     @staticmethod
@@ -306,7 +308,7 @@ def _jobs(value: Any) -> list[str]:
 
 
 _READERS: dict[str, Any] = {
-    **dict.fromkeys(["upload", "directives", "keep_links", "cancelled", "fresh"], bool),
+    **dict.fromkeys(["upload", "directives", "keep_links", "cancelled", "fresh", "accept"], bool),
     "reuse": reused_unit,
     "each_file": lambda it: list(
         map(os.fspath, [it] if isinstance(it, (str, os.PathLike)) else it)

@@ -126,7 +126,12 @@ class Reused:
 class FlowRun:
     @staticmethod
     def submit(
-        connection: Connection, path: str, variables: dict[str, str], fresh: list[str]
+        connection: Connection,
+        path: str,
+        variables: dict[str, str],
+        fresh: list[str],
+        accepted: list[str],
+        until: list[str],
     ) -> FlowRun: ...
     @staticmethod
     def find(connection: Connection, path: str) -> FlowRun: ...

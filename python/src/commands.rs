@@ -80,6 +80,7 @@ pub(crate) struct Request {
     name: Option<String>,
     id: Option<String>,
     reuse: Option<String>,
+    accept: bool,
     umask: u32,
 }
 
@@ -97,6 +98,9 @@ impl Request {
         self.name.map(|it| command.name(it));
         self.id.as_deref().map(id).transpose()?.map(|it| command.id(it));
         self.reuse.map(|it| command.reuse_by(&it));
+        if self.accept {
+            command.accept();
+        }
         match self.file {
             Some(path) => command.over_file(&path, None).map_err(|error| exception(py, error)),
             None => Ok(vec![command]),

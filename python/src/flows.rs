@@ -28,14 +28,16 @@ impl FlowRun {
         path: PathBuf,
         variables: BTreeMap<String, String>,
         fresh: Vec<String>,
+        accepted: Vec<String>,
+        until: Vec<String>,
     ) -> PyResult<FlowRun> {
         let mut file = FlowFile::new(path);
         for (name, value) in variables {
             file.set(name, value);
         }
-        for text in fresh {
-            file.fresh(text);
-        }
+        fresh.into_iter().fold(&mut file, FlowFile::fresh);
+        accepted.into_iter().fold(&mut file, FlowFile::accept);
+        until.into_iter().fold(&mut file, FlowFile::until);
         let link = connection.link.clone();
         let submitted = link
             .watch(py, move |cluster, watcher| CheckedFlow::of(&file)?.submit(cluster, watcher))?;

@@ -134,3 +134,25 @@ def test_a_job_shows_its_flow_and_its_tasks_by_sample(client):
         expect(page.get_by_label("Search the tasks")).to_be_focused()
         page.goto(f"{link.partition('#')[0]}#/cluster")
         expect(page.locator("td.machine").last).to_contain_text("GiB", timeout=20_000)
+
+
+def test_the_page_of_a_flow_has_its_steps_and_tells_blocked_from_failed(client, tmp_path):
+    file = tmp_path / "flow.toml"
+    file.write_text(
+        'flow = "paged"\n[[job]]\nname = "make"\nparam = "s=a,b"\nshell = "test {s} = a # <b>"\n'
+        '[[job]]\nname = "copy"\nrows = "make"\ninput = "i=job:make/stdout"\nshell = "cat {input:i}"\n'
+    )
+    with pytest.raises(remuda.ClusterError):
+        client.submit_flow(file).wait(60)
+    with browser_page() as page:
+        page.goto(client.dashboard_link)
+        page.get_by_role("navigation", name="Pages").get_by_text("Jobs").click()
+        page.get_by_role("link", name="paged", exact=True).click()
+        make, copy = (page.locator(".graph tbody tr").nth(row) for row in range(2))
+        expect(make).to_contain_text("test {s} = a # <b>")
+        expect(make).to_contain_text("1 of 2 done, 1 failed")
+        expect(make).to_contain_text("MiB")
+        expect(copy.locator(".badge")).to_have_text("blocked")
+        expect(copy.locator("path")).to_have_count(1)
+        page.get_by_role("link", name="s=b").click()
+        expect(page.locator("h1")).to_contain_text("1")

@@ -112,6 +112,18 @@ impl Graph {
         Ok(found)
     }
 
+    /// Returns the steps that one reads or waits for. One that is off stands for those that it needs.
+    pub(super) fn needs(&self, step: &Step) -> impl Iterator<Item = &Step> {
+        let mut found = BTreeSet::new();
+        let mut open = Vec::from_iter(step.step_sources());
+        while let Some(source) = open.pop() {
+            if found.insert(source.step) && !self.steps[source.step].spec.is_on {
+                open.extend(self.steps[source.step].step_sources());
+            }
+        }
+        found.into_iter().map(|position| &self.steps[position]).filter(|step| step.spec.is_on)
+    }
+
     /// Leaves out the steps that none of these needs.
     pub(super) fn cut_after(&mut self, names: &[String]) -> Result<()> {
         let mut open =
@@ -364,7 +376,7 @@ impl Graph {
                 may_have_many = gathers && has_rows
                     || reference.columns.is_some()
                     || reference.pattern.contains(['*', '?']);
-                InputSource::Step(source)
+                InputSource::Step(source.into())
             }
             None if text.contains('*') && !node::text::is_url(text.as_bytes()) => {
                 return Err(Error::invalid(format!(
@@ -459,7 +471,12 @@ impl Graph {
             if kind != Some(InputKind::Gate) { Some(reference.pattern.clone()) } else { None };
         let may_lack =
             pattern.as_ref().is_some_and(|pattern| !pattern.is_empty() && other.may_lack(pattern));
+        let of_members = other.table.shared_with(&step.base);
+        let is_selective =
+            step.selected.is_some() && step.groups.is_some() && reference.columns.is_none();
         Ok(StepSource {
+            selection: (is_selective && !of_members.is_empty())
+                .then(|| Join::new(&step.base, of_members)),
             filter: if kind.is_none() { self.filter_for(step, position) } else { None },
             step: position,
             join: Join::new(&other.table, conditions),

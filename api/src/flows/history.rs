@@ -87,6 +87,8 @@ pub(super) struct RunTask {
 pub(super) struct StepDetails {
     /// As the file has it.
     pub(super) command: String,
+    /// The steps that it reads or waits for.
+    pub(super) needs: Vec<String>,
     /// See [`client::StepTerms`].
     pub(super) step_key: u128,
     pub(super) included: u128,

@@ -301,6 +301,7 @@ impl<'a> NewRun<'a> {
         let (terms, _) = self.planner.terms(position);
         let details = StepDetails {
             command: step.spec.written_command(),
+            needs: self.planner.graph.needs(step).map(|source| source.spec.name.clone()).collect(),
             step_key: terms.step_key,
             included: terms.included,
             tasks: self.details(position)?,

@@ -269,7 +269,14 @@ impl<'a> Parts<'a> {
         let other = &self.graph.steps[source.step];
         let wanted = source.join.wanted(&step.table, row);
         let conditions = || source.join.conditions.iter().zip(&wanted);
-        let rows = source.join.rows_with(&wanted);
+        let mut rows = source.join.rows_with(&wanted).to_vec();
+        if let (Some(selection), Some(selected)) = (&source.selection, &step.selected) {
+            let is_selected = |member: &usize| selected.binary_search(member).is_ok();
+            rows.retain(|row| {
+                selection.rows_with(&selection.wanted(&other.table, *row)).iter().any(is_selected)
+            });
+        }
+        let rows = &rows[..];
         // An empty cell says that there is no such row. A filled one without a row is a typing error.
         let names_row = conditions().any(|(condition, _)| match &condition.wanted {
             Wanted::Text(text) => names(text)

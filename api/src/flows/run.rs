@@ -100,7 +100,13 @@ impl FlowRun {
     /// Returns a reader for repeated looks.
     #[doc(hidden)]
     pub fn reader(&self) -> Result<RunReader> {
-        RunReader::new(&self.cluster, &self.project.flow, &self.place, &self.run)
+        RunReader::new(
+            &self.cluster,
+            &self.project.stored_name(),
+            &self.project.flow,
+            &self.place,
+            &self.run,
+        )
     }
 
     /// Waits until all steps have ended, in any way.

@@ -10,10 +10,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::history::{History, Run, RunStep, RunTask, each_result, find_job};
+use super::history::{History, Run, RunStep, RunTask, StepDetails, each_result, find_job};
 use super::project::NAME_PREFIX;
 use crate::blocking::Cluster;
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::view::{self, JobState, Outcomes, failure_text};
 
 /// The most flows in a list.
@@ -25,6 +25,8 @@ const LISTED_FLOWS: u32 = 100;
 pub struct FlowStatus {
     /// The flow's name.
     pub flow: String,
+    /// It tells the flow from those of the same name in other folders.
+    pub id: String,
     /// The machine and folder from which it was submitted.
     pub project: String,
     /// The number of the run, from 1.
@@ -45,6 +47,10 @@ pub struct FlowStatus {
 pub struct StepStatus {
     /// The step's name.
     pub name: String,
+    /// Its command as the file has it. A run of release 0.5.0 has neither this nor the next.
+    pub command: String,
+    /// The steps that it reads or waits for.
+    pub needs: Vec<String>,
     /// The jobs that have its tasks.
     pub jobs: Vec<Uuid>,
     /// The number of its tasks, unless that depends on files and is not known.
@@ -86,7 +92,7 @@ pub struct FlowRow {
 pub struct RunReader {
     cluster: Cluster,
     head: FlowStatus,
-    steps: Vec<(RunStep, Vec<RunTask>)>,
+    steps: Vec<(RunStep, Vec<RunTask>, StepStatus)>,
 }
 
 /// What one look has found besides the counts.
@@ -114,17 +120,39 @@ impl Cluster {
             // Anybody may store something else under such a name.
             let Ok(history) = History::load(self.client(), &named.name) else { continue };
             if let Some(run) = history.runs.first() {
-                all.push(RunReader::new(self, &history.flow, &history.place, run)?.status(false)?);
+                all.push(
+                    RunReader::new(self, &named.name, &history.flow, &history.place, run)?
+                        .status(false)?,
+                );
             }
         }
         Ok(all)
     }
+
+    /// Returns the state of the last run of the flow with this [`FlowStatus::id`].
+    #[doc(hidden)]
+    pub fn flow_status(&self, id: &str) -> Result<FlowStatus> {
+        let name = format!("{NAME_PREFIX}{id}");
+        let history = History::load(self.client(), &name)?;
+        let run = history
+            .runs
+            .first()
+            .ok_or_else(|| Error::new(ErrorKind::NotFound, format!("there is no flow {id:?}")))?;
+        RunReader::new(self, &name, &history.flow, &history.place, run)?.status(true)
+    }
 }
 
 impl RunReader {
-    pub(super) fn new(cluster: &Cluster, flow: &str, place: &str, run: &Run) -> Result<RunReader> {
+    pub(super) fn new(
+        cluster: &Cluster,
+        stored_name: &str,
+        flow: &str,
+        place: &str,
+        run: &Run,
+    ) -> Result<RunReader> {
         let head = FlowStatus {
             flow: flow.to_owned(),
+            id: stored_name.strip_prefix(NAME_PREFIX).unwrap_or(stored_name).to_owned(),
             project: place.to_owned(),
             run: run.number,
             state: JobState::Done,
@@ -132,8 +160,18 @@ impl RunReader {
             skipped: Vec::new(),
             failed: Vec::new(),
         };
-        let steps =
-            run.steps.iter().map(|step| Ok((step.clone(), step.read_tasks(cluster.client())?)));
+        let steps = run.steps.iter().map(|step| {
+            let (tasks, details) = step.read_with_details(cluster.client())?;
+            let StepDetails { command, needs, .. } = details.unwrap_or_default();
+            let head = StepStatus {
+                name: step.name.clone(),
+                command,
+                needs,
+                has_ended: true,
+                ..StepStatus::default()
+            };
+            Ok((step.clone(), tasks, head))
+        });
         Ok(RunReader { cluster: cluster.clone(), head, steps: steps.collect::<Result<_>>()? })
     }
 
@@ -141,8 +179,14 @@ impl RunReader {
     pub fn status(&self, reads_reports: bool) -> Result<FlowStatus> {
         let mut status = self.head.clone();
         let mut findings = Findings::default();
-        for (step, tasks) in &self.steps {
-            status.steps.push(self.step_status(step, tasks, reads_reports, &mut findings)?);
+        for (step, tasks, head) in &self.steps {
+            status.steps.push(self.step_status(
+                step,
+                tasks,
+                head.clone(),
+                reads_reports,
+                &mut findings,
+            )?);
         }
         let listed = BTreeSet::from_iter(
             findings.skipped.iter().map(|own| (own.step.clone(), own.row.clone())),
@@ -189,11 +233,10 @@ impl RunReader {
         &self,
         step: &RunStep,
         tasks: &[RunTask],
+        mut status: StepStatus,
         reads_reports: bool,
         findings: &mut Findings,
     ) -> Result<StepStatus> {
-        let mut status =
-            StepStatus { name: step.name.clone(), has_ended: true, ..StepStatus::default() };
         let mut jobs = BTreeMap::new();
         for job in &step.jobs {
             let Some(whole) = find_job(self.cluster.client(), *job)? else { continue };

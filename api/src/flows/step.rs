@@ -53,7 +53,7 @@ pub(super) struct StepInput {
 pub(super) enum InputSource {
     /// A path, a URL or a stored name, with placeholders.
     File(String),
-    Step(StepSource),
+    Step(Box<StepSource>),
 }
 
 #[derive(Debug)]
@@ -66,6 +66,8 @@ pub(super) struct StepSource {
     pub(super) may_lack: bool,
     /// For a reader of groups: finds the row of its parent that may have skipped each row of that step.
     pub(super) filter: Option<Join>,
+    /// For a reader of groups with `where`: finds the rows of its base to which each row of that step belongs.
+    pub(super) selection: Option<Join>,
 }
 
 /// Says where outputs are fetched to. Runs store it.
@@ -119,7 +121,7 @@ impl Step {
 
     pub(super) fn step_sources(&self) -> impl Iterator<Item = &StepSource> {
         self.inputs.iter().filter_map(|input| match &input.source {
-            InputSource::Step(source) => Some(source),
+            InputSource::Step(source) => Some(&**source),
             InputSource::File(_) => None,
         })
     }

@@ -8,8 +8,8 @@ use proto::description::{JobDescription, LOCAL_RUN_LABEL};
 use proto::flow::{self, TaskAddress};
 use proto::ids::{FileId, JobId};
 use proto::mirror::RawPath;
-use proto::reads::{PACKED_TRACE_BYTES, Read, State, Subject, TRACE_OUTPUTS, Trace};
-use proto::segment::{NOTICES_MODE, Output, OutputContent};
+use proto::reads::{PACKED_TRACE_BYTES, Read, State, Subject, Trace};
+use proto::segment::{NOTICES_MODE, Output, OutputContent, TRACE_OUTPUTS};
 use proto::status::OutputKind;
 
 use super::difference::difference;

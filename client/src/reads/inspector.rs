@@ -20,6 +20,9 @@ use crate::logic::files::FilePlanner;
 /// A larger file counts by its length and times. A task may read only a little of a large database.
 const HASHED_FILE_BYTES: u64 = 64 << 20;
 
+/// A private file up to this size counts by its length and times too.
+const SECRET_BYTES: u64 = 1 << 10;
+
 /// The coarsest step of the times of files, that of FAT.
 const TIME_STEP_NS: i64 = 2_000_000_000;
 
@@ -128,6 +131,12 @@ impl Inspector {
         let Some(stamp) = file.stamp else { return };
         file.content = self.contents.get(&(stamp, file.length)).copied();
         if file.content.is_some() || file.length > HASHED_FILE_BYTES.min(*budget_bytes) {
+            return;
+        }
+        // Whoever reads the job sees the content's UUID, and could guess a password from it.
+        let is_hidden = path.file_name().is_some_and(|name| name.as_bytes().starts_with(b"."));
+        let is_closed = || path.metadata().is_ok_and(|found| found.mode() & 0o004 == 0);
+        if file.length <= SECRET_BYTES && (is_hidden || is_closed()) {
             return;
         }
         *budget_bytes -= file.length;

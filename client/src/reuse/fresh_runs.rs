@@ -85,27 +85,6 @@ impl Client {
         Ok(None)
     }
 
-    /// Returns the user's newest fresh run with the name of a job that builds on a fresh run. After a
-    /// fresh run of a job file, its later steps have no equal job with reuse, because they read other jobs.
-    pub(super) fn fresh_run_of_step(
-        &self,
-        new: &FullDescription,
-    ) -> Result<Option<WholeJob>, ClientError> {
-        let name = &new.description.name;
-        if name.is_empty() || !new.options().needed_jobs().any(is_fresh_run) {
-            return Ok(None);
-        }
-        // A fresh run only takes the place of results with reuse, so the first `--reuse` runs all tasks.
-        let namesakes = self.jobs_named(name, "", SEARCHED_JOBS)?;
-        let Some(reusing) = namesakes.iter().rfind(|job| !is_fresh_run(job.job)) else {
-            return Ok(None);
-        };
-        let submitted = reusing.submitted;
-        let mut runs = self.own_fresh_runs(namesakes, new, |job| job.submitted > submitted)?;
-        runs.truncate(1);
-        Ok(self.wholes(&runs)?.pop())
-    }
-
     /// Keeps the wanted fresh runs of the user who submits `new`.
     fn own_fresh_runs(
         &self,

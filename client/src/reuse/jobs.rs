@@ -56,14 +56,14 @@ impl<'a> NewJob<'a> {
         scope: &str,
         reads: &mut ReadCheck<'_>,
     ) -> Result<ReusePlan, ClientError> {
-        let Walk { plan, is_empty, mut fresh_run } =
+        let Walk { plan, is_empty, fresh_run } =
             self.walk(&Series::of_commands(&self.content, scope), reads)?;
-        // With a scope, the comparison of tasks finds these two.
-        if is_empty && scope.is_empty() {
-            if let Some(plan) = self.plan_with_other_cpus(reads)? {
-                return Ok(plan);
-            }
-            fresh_run = self.client.fresh_run_of_step(&self.full)?;
+        // With a scope, the comparison of tasks finds such a job.
+        if is_empty
+            && scope.is_empty()
+            && let Some(plan) = self.plan_with_other_cpus(reads)?
+        {
+            return Ok(plan);
         }
         match fresh_run {
             Some(fresh) if self.is_replaced_by(&fresh)? => {

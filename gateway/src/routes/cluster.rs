@@ -35,6 +35,11 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("GET /api/v1/flows", "List the last run of each flow", |call, Nothing {}| {
             Ok(call.cluster().flows()?)
         }),
+        Route::new(
+            "GET /api/v1/flows/{flow}",
+            "Show the last run of the flow with this id",
+            |call, Nothing {}| Ok(call.cluster().flow_status(&call.part::<String>("flow")?)?),
+        ),
         Route::new("GET /api/v1/pools", "List the pools of workers", |call, Nothing {}| {
             Ok(call.cluster().pools()?)
         }),

@@ -66,6 +66,8 @@ struct NewJob {
     /// Submit nothing if an equal job is done, runs or waits, and answer with that job. With `tasks` or `rows`,
     /// run only the tasks that no earlier job of this name has done.
     reuse: Option<Reuse>,
+    /// With `reuse`: keep earlier results after a harmless change of the code, or of what tasks have read.
+    accept: bool,
     /// Also take the options in the script's `#REMUDA` lines. The fields win.
     directives: Option<bool>,
     /// The umask of the tasks, such as `027`. The default is the server's.
@@ -247,6 +249,9 @@ fn command(call: &Call, WithOptions(new, settings): &Body) -> Result<Command> {
     new.directives.map(|it| command.directives(it));
     new.after_each.iter().fold(&mut command, Command::after_each);
     new.reused_unit().map(|it| command.reuse_by(it));
+    if new.accept {
+        command.accept();
+    }
     (!new.name.is_empty()).then(|| command.name(&new.name));
     Ok(command)
 }

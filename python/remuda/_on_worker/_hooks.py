@@ -177,6 +177,7 @@ class Hooks:
         return wrapper
 
     def _wrap(self, name: str, handler: Handler, on_success: Handler | None = None) -> None:
+        import glob
         import pathlib
 
         original = getattr(os, name)
@@ -195,6 +196,10 @@ class Hooks:
         accessor = getattr(pathlib, "_normal_accessor", None)
         if getattr(accessor, name, None) is original:
             setattr(accessor, name, wrapper)
+        # From Python 3.13, so does the search of `Path.glob`.
+        for globber in (getattr(glob, it, None) for it in ("_Globber", "_StringGlobber")):
+            if getattr(globber, name, None) is original:
+                setattr(globber, name, staticmethod(wrapper))
 
     def _on_path(self, kind: str, caller: types.FrameType, path: Any = None, *_: object) -> None:
         if isinstance(path, (str, bytes, os.PathLike)) and not _looks_for_source(kind, caller):

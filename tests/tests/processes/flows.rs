@@ -87,15 +87,14 @@ fn folders_differ_in_time_and_a_step_can_ask_for_the_projects_times() {
 }
 
 #[test]
-fn a_local_task_finds_only_the_scripts_on_path_that_it_has_got() {
+fn a_task_gets_the_scripts_of_the_project_that_the_path_leads_to() {
     prints(
-        r#"unset REMUDA_CLUSTER; mkdir bin; PATH=$PWD/bin:$PATH
+        r#"mkdir bin; PATH=$PWD/bin:$PATH
         printf '#!/bin/sh\n"$(dirname "$0")/inner"\n' >bin/outer; printf '#!/bin/sh\necho 1\n' >bin/inner; chmod +x bin/*
         step named 'cd /; outer' 'get = "stdout=got"'
         flow; cat got; sed -i s/1/2/ bin/inner; flow; cat got
-        step computed 'start=inn; ${start}er'; flow; grep -o 'inner: command not found' said | uniq
-        echo 'include = "bin"' >>f.toml; flow"#,
-        "1\n2\nexit 1\ninner: command not found\n",
+        step computed 'start=inn; ${start}er' 'get = "stdout=more"'; flow; cat more"#,
+        "1\n2\n2\n",
     );
 }
 
@@ -155,7 +154,7 @@ fn make_sees_which_file_of_the_project_is_newer_and_other_steps_ignore_times() {
 fn a_failure_blocks_its_readers_unless_it_skips_the_row() {
     prints(
         r#"steps() {
-            begin; step make "[ {s} = b -a ! -e $top/ok ] || echo {s} >o" 'param = "s=a,b,c"' 'output = "o"' "$1"
+            begin; step make "if [ {s} != b ] || [ -e $top/ok ]; then echo {s} >o; fi" 'param = "s=a,b,c"' 'output = "o"' "$1"
             step copy 'cat {input:o}' 'rows = "make"' 'input = "job:make/o"' 'get = "stdout=out/{s}"'
             step all 'cat {inputs:o}' 'input = "o=job:copy/stdout"' 'get = "stdout=out/all"'
         }
@@ -431,15 +430,12 @@ fn moved_lanes_run_nothing_and_a_sheet_keeps_its_own_name() {
 }
 
 #[test]
-fn what_a_task_would_miss_of_the_project_is_named_and_its_tools_count() {
+fn an_outdated_index_is_named_and_a_placeholder_of_run_is_refused() {
     prints(
-        r#"mkdir bin; printf '#!/bin/sh\necho 1\n' >bin/tool; chmod +x bin/tool; PATH=$PWD/bin:$PATH
-        echo a | tee ids.txt x.bam >/dev/null; touch -d 2020-01-01 x.bam.bai
-        step count 'echo $(wc -l <ids.txt) >n.txt; : tool' 'input = "x.bam"'
-        flow; grep -o -e 'do not see ids.txt:' -e 'x.bam.bai$' said | sort
-        echo 'inner' >>bin/tool; echo 'import lib' >bin/inner; touch bin/lib.py; flow; echo 'a = 1' >bin/lib.py; new
+        r#"echo a | tee ids.txt >x.bam; touch -d 2020-01-01 x.bam.bai
+        step count true 'input = "x.bam"'; flow; grep -o 'x.bam.bai$' said
         begin; step each 'echo {}' 'each-file = "*.txt"'; flow"#,
-        "do not see ids.txt:\nx.bam.bai\ncount: 1 to run\nexit 2\n",
+        "x.bam.bai\nexit 2\n",
     );
 }
 
@@ -469,13 +465,12 @@ fn make_sees_which_file_of_a_workdir_is_newer() {
 #[test]
 fn a_fetch_follows_modes_and_a_second_file_cannot_be_the_same_flow() {
     prints(
-        r#"umask 022; echo 1 >ref; echo "genome: $PWD/ref" >config.yaml; begin 'vars = { mode = "644" }'
+        r#"umask 022; touch config.yaml; begin 'vars = { mode = "644" }'
         step make 'echo hi >x; chmod {var:mode} x; mkdir d' 'input = "config.yaml"' 'output = ["x", "d"]' 'get = ["x=out/x", "d=out/d"]'
         flow; flow --set mode=755; stat -c '%a %F' out/x out/d
-        remuda run --file f.toml --set mode=755 2>&1 | grep -o 'ref, outside the job'
         cp f.toml g.toml; remuda status --file g.toml 2>&1 | grep -o 'f.toml in this folder'
         rm f.toml; remuda run --file g.toml --set mode=755 --dry-run | grep -o '1 reused'"#,
-        "755 regular file\n755 directory\nref, outside the job\nf.toml in this folder\n1 reused\n",
+        "755 regular file\n755 directory\nf.toml in this folder\n1 reused\n",
     );
 }
 

@@ -111,7 +111,7 @@ impl CommandRuntime {
         cancel: &Cancel,
     ) -> Result<Ended, RunError> {
         if !stage.find_step(task, prepared.view())? {
-            stage.add_trace(&self.context, task.spec, Trace::default());
+            stage.add_trace(&self.context.observations, task.spec, Trace::default());
             return Ok(Ended::SKIPPED);
         }
         let wake = self.wake.register_with(cancel)?;
@@ -269,17 +269,18 @@ impl CommandRuntime {
         if task.spec.description.is_observed()
             && matches!(ended.end, End::Succeeded | End::Failed { .. })
         {
-            let (trace, missed) = stage.trace_of(context, task.spec, seen, is_resumed);
+            let (trace, missed) =
+                stage.trace_of(&context.observations, task.spec, seen, is_resumed);
             if !missed.is_empty() {
                 folder.explain(&format!(
                     "the task has missed {} of the project: name that with include",
                     node::text::first_few(missed)
                 ));
                 if ended.end == End::Succeeded {
-                    ended.end = End::Failed { exit_code: 0, cause: Cause::NotStarted };
+                    ended.end = End::Failed { exit_code: 0, cause: Cause::OutputFailed };
                 }
             } else if ended.end == End::Succeeded {
-                stage.add_trace(context, task.spec, trace);
+                stage.add_trace(&context.observations, task.spec, trace);
             }
         }
         if matches!(ended.end, End::Failed { cause: Cause::None, .. })

@@ -15,7 +15,6 @@ use proto::status::Cause;
 use template::PlaceholderValues;
 
 use super::cancel::Cancel;
-use super::context::RuntimeContext;
 use super::error::RunError;
 use super::folders::folder::TaskFolder;
 use super::inputs::input_folder::InputFolder;
@@ -25,6 +24,7 @@ use super::inputs::writable_inputs::WritableInputs;
 use super::outputs::leftovers::{Leftovers, WarnedJobs};
 use super::outputs::listing::{Listing, Sources};
 use super::outputs::pattern;
+use super::process::observation::Observations;
 use super::steps::step::StepTask;
 use super::task::Task;
 use crate::inputs::placeholders::origin;
@@ -136,7 +136,7 @@ impl Stage {
     /// Returns the trace of a task that has run, and the files of the project that it has missed.
     pub(super) fn trace_of(
         &self,
-        context: &RuntimeContext,
+        observations: &Observations,
         spec: &JobSpec,
         seen: Option<Box<Seen>>,
         is_resumed: bool,
@@ -145,7 +145,7 @@ impl Stage {
             !is_resumed && seen.as_ref().is_some_and(|seen| seen.trace.gaps.is_empty());
         let mut seen = *seen.unwrap_or_default();
         let mut trace = std::mem::take(&mut seen.trace);
-        trace.reads.insert(context.observations.read_of_variables(spec));
+        trace.reads.insert(observations.read_of_variables(spec));
         trace.gaps.extend(
             self.obstacle.as_ref().map(|it| format!("what tasks have read, because of {it}")),
         );
@@ -165,7 +165,12 @@ impl Stage {
     }
 
     /// Makes a trace a part of the task's outputs, if its job is observed.
-    pub(super) fn add_trace(&mut self, context: &RuntimeContext, spec: &JobSpec, mut trace: Trace) {
+    pub(super) fn add_trace(
+        &mut self,
+        observations: &Observations,
+        spec: &JobSpec,
+        mut trace: Trace,
+    ) {
         if !spec.description.is_observed() {
             return;
         }
@@ -173,7 +178,7 @@ impl Stage {
             trace.add(&step.inherited_trace);
             trace.is_passed_on = step.rules.is_temporary;
         }
-        self.sources.trace = Some(context.observations.encode(spec.job, trace));
+        self.sources.trace = Some(observations.encode(spec.job, trace));
     }
 
     /// Returns true if the task may have a mount of its own.

@@ -5,7 +5,6 @@ use std::io::{self, ErrorKind, IsTerminal};
 use client::Code;
 use gateway::config::USUAL_PORT;
 use gateway::{Dashboard, Links, PublicUrl};
-use remuda::Uuid;
 use terminal::failure::{Context, Failure};
 use terminal::output;
 
@@ -15,8 +14,11 @@ use crate::flags;
 pub(crate) fn run(flags: &flags::Dashboard) -> Result<(), Failure> {
     let selection = Selection::open(flags.file.as_deref(), &flags.cluster_args)?;
     let cluster = selection.cluster.clone();
-    let find = |job: &str| Ok::<_, Failure>(selection.job(job)?.status()?.job);
-    let job = flags.job.as_deref().map(find).transpose()?;
+    let page = match (&flags.job, &selection.flow) {
+        (Some(job), _) => format!("jobs/{}", selection.job(job)?.status()?.job),
+        (None, Some(flow)) => format!("flows/{}", flow.run().status()?.id),
+        (None, None) => String::new(),
+    };
     let listen = |port| Dashboard::listen(port, flags.url.clone());
     let port = flags.port.unwrap_or(USUAL_PORT);
     let dashboard = match listen(port) {
@@ -30,7 +32,7 @@ pub(crate) fn run(flags: &flags::Dashboard) -> Result<(), Failure> {
     output::end_on_signals()?;
     let links = dashboard.links();
     let ends_with_input = flags.until_end_of_input;
-    print_link(&links, job)?;
+    print_link(&links, &page)?;
     let port = dashboard.port().context(|| "find the port".into())?;
     output::note(
         Code::NextStep,
@@ -57,7 +59,8 @@ pub(crate) fn run(flags: &flags::Dashboard) -> Result<(), Failure> {
         while io::stdin().is_terminal() && is_behind() {
             std::thread::sleep(std::time::Duration::from_secs(1));
         }
-        let _ = io::stdin().lines().map_while(Result::ok).try_for_each(|_| print_link(&links, job));
+        let _ =
+            io::stdin().lines().map_while(Result::ok).try_for_each(|_| print_link(&links, &page));
         if ends_with_input {
             std::process::exit(0);
         }
@@ -65,6 +68,6 @@ pub(crate) fn run(flags: &flags::Dashboard) -> Result<(), Failure> {
     dashboard.run(cluster, is_read_only).context(|| "serve the dashboard".into())
 }
 
-fn print_link(links: &Links, job: Option<Uuid>) -> Result<(), Failure> {
-    output::print(&(links.issue(job).context(|| "make a link".into())? + "\n"))
+fn print_link(links: &Links, page: &str) -> Result<(), Failure> {
+    output::print(&(links.issue(page).context(|| "make a link".into())? + "\n"))
 }

@@ -133,7 +133,7 @@ fn a_task_that_cannot_run_under_an_observer_runs_without_and_reuse_says_so() {
 fn a_dry_run_without_a_worker_says_that_tasks_may_run() {
     prints(
         r#"step a 'echo 1'; step b 'cat {input:a}' 'input = "a=job:a/stdout"'; flow
-        remuda nodes drain $(remuda nodes | awk '$0 ~ /worker/ { print $1; exit }') >&2
+        remuda nodes drain worker-1 >&2
         remuda run --file f.toml --dry-run | cut -d';' -f1"#,
         "a: 1 may run\nb: 1 may run\n",
     );

@@ -92,7 +92,7 @@ fn a_name_follows_its_last_submission_also_if_that_is_reused() {
 #[test]
 fn reuse_takes_a_retried_job_but_no_merge_of_a_part_of_it() {
     Cluster::small().prints(
-        r#"parts() { remuda submit --wait --reuse --name p --array 0-3 -- sh -c "test {index} != 2 -o -e $PWD/ok && echo x"; }
+        r#"parts() { remuda submit --wait --reuse --name p --array 0-3 -- sh -c "test {index} != 2 || test -e $PWD/ok && echo x"; }
            merge() { run --reuse --after-any $first --input p=job:p -- sh -c 'wc -l <$REMUDA_PARTS/p'; }
            first=$(parts) || merge 2>said; grep -c 'only 3 of 4 tasks' said
            touch ok; remuda retry p --failed --wait >&2; test $(parts) = $first; merge"#,
@@ -369,21 +369,14 @@ fn reuse_compares_scripts_by_absolute_paths_and_names_newer_secrets() {
            }
            for it in A B; do
              printf '#!/bin/sh\necho %s\n' $it | tee one >two.sh; chmod +x one; all; all
-           done 2>said | uniq -c | xargs; grep -c 'nothing new runs' said; grep -c 'outside the job' said"#,
-        "8 A 8 B\n8\n8\n",
+           done 2>said | uniq -c | xargs; grep -c 'nothing new runs' said"#,
+        "8 A 8 B\n8\n",
     );
     cluster.prints(
         "again() { submit --name h --reuse=rows $@ -- sh $PWD/two.sh; }; echo echo A >two.sh
          remuda submit --name h --reuse=rows --hold -- sh $PWD/two.sh >&2; echo echo B >two.sh
          remuda release h >&2; remuda wait h; echo echo A >two.sh; again; remuda logs h",
         "A\n",
-    );
-    cluster.prints(
-        r#"again() { submit --name n --reuse=rows --param f=here,$PWD/one --param n=$1 -- echo {f} 2>&1 | grep -c 'one, outside' || true; }
-           again 1; again 1,2; again 1,2
-           printf 'true\ncat %s\n' $PWD/one >commands
-           for _ in 1 2; do submit --reuse --each-line commands -- sh -c 'eval "$REMUDA_LINE"'; done 2>&1 | grep -c 'one, outside'"#,
-        "0\n1\n1\n1\n",
     );
     cluster.prints(
         "again() { submit $@ --secret S -- true 2>&1 | grep -c 'S was set again' || true; }

@@ -68,12 +68,15 @@ fn reused_results_outlive_their_first_job_and_a_fresh_run_ends_them() {
     let cluster = with_sheet();
     let first =
         "again; old=$(remuda jobs --json | grep -o '[0-9a-f-]\\{36\\}'); remuda logs j >before";
-    let second =
-        "echo d >>s.csv; again --reuse=tasks; remuda forget $old >&2; remuda ring sweep --wait >&2";
+    let second = "echo d >>s.csv; again --reuse=tasks --accept; remuda forget $old >&2; remuda ring sweep --wait >&2";
     let read = "remuda logs j | head -3 | diff - before; remuda cat job:j/0/large | wc -l";
     cluster.prints(&format!("{AGAIN}{first}; {second}; {read}"), "100000\n");
     let fresh = r"printf 'sample\na\n' >s.csv; again; remuda logs j >fresh; echo b >>s.csv";
-    cluster.says(&format!("{AGAIN}{fresh}; again --reuse=tasks"), 0, "1 of 2 tasks reused");
+    cluster.says(
+        &format!("{AGAIN}{fresh}; again --reuse=tasks --accept"),
+        0,
+        "1 of 2 tasks reused",
+    );
     cluster.prints("remuda logs j | head -1 | diff - fresh", "");
 }
 
@@ -92,7 +95,10 @@ fn each_task_is_compared_with_the_version_that_made_it() {
     let job =
         |version: &str| format!("-- sh -c 'test {version}$0 != oldb && echo {version}' {{s}}");
     let repair = format!("remuda retry j --failed {} >&2; remuda wait j", job("new"));
-    cluster.prints(&format!("submit --name j --param s=a,b {} || {{ {repair}; }}", job("old")), "");
+    cluster.prints(
+        &format!("submit --name j --param s=a,b --reuse=tasks {} || {{ {repair}; }}", job("old")),
+        "",
+    );
     cluster.says(
         &format!("submit --name j --param s=a,b --reuse=tasks {}", job("new")),
         0,
@@ -197,8 +203,8 @@ fn rows_keep_their_numbers_if_any_script_reads_them() {
 #[test]
 fn plain_reuse_brings_back_no_result_from_before_a_fresh_run() {
     let cluster = Cluster::small();
-    // The file `tool` stands for a program on the workers, which reuse cannot compare.
-    let call = r#"call() { echo $1 >tool; shift
+    // With `--accept`, the file `tool` stands for something that reuse cannot compare.
+    let call = r#"call() { echo $1 >tool; shift; [ "${1-}" != --reuse ] || set -- "$@" --accept
         submit --env HERE=$PWD --get stdout=$out $flags "$@" -- sh -c 'cat $HERE/tool'; cat $out; }"#;
     let named = format!("{call}; out=named flags='--name call'");
     let unnamed = format!("{call}; out=unnamed flags='--env OTHER=1'");
@@ -212,24 +218,8 @@ fn plain_reuse_brings_back_no_result_from_before_a_fresh_run() {
     cluster.prints(&format!("{named}; {cancelled}; call 8 --reuse"), "7\n");
     let renamed = "out=old flags='--env THIRD=1'; call 1 --reuse --name old; call 2 --name old; out=new; call 3 --reuse --name new";
     cluster.prints(&format!("{call}; {renamed}"), "1\n2\n2\n");
-}
-
-#[test]
-fn plain_reuse_takes_all_steps_of_a_fresh_run() {
-    let cluster = Cluster::small();
-    let steps = r#"steps() { echo $1 >tool; shift
-        submit --name a --env HERE=$PWD "$@" -- sh -c 'cat $HERE/tool'
-        submit --name b --env HERE=$PWD --stdin job:a/0/stdout "$@" -- sh -c 'cat - $HERE/tool | xargs'
-        remuda cat job:b/0/stdout; }"#;
-    cluster
-        .prints(&format!("{steps}; steps 1 --reuse; steps 2; steps 3 --reuse"), "1 1\n2 2\n2 2\n");
-    let step = "submit --name c --env HERE=$PWD --after a $flag -- sh -c 'cat $HERE/tool'";
-    cluster.prints(
-        &format!(
-            "for flag in '' --reuse; do echo $flag >tool; {step}; done; remuda cat job:c/0/stdout"
-        ),
-        "--reuse\n",
-    );
+    // Nobody has seen what a job without reuse has read.
+    cluster.prints(&format!("{named}; call 8; call 9 --reuse=job"), "8\n9\n");
 }
 
 #[test]

@@ -75,10 +75,15 @@ fn reuse_in_place_compares_the_program() {
     let cluster = Cluster::small();
     let run = |word: &str| {
         let write = format!(r"printf '#!/bin/sh\necho {word} >>ran\n' >fit; chmod +x fit");
-        cluster.says(&format!("{write}; submit --in-place --reuse -- ./fit"), 0, "no other file");
+        cluster.prints(&format!("{write}; submit --in-place --reuse -- ./fit"), "");
     };
     ["old", "new", "new"].into_iter().for_each(run);
     cluster.prints("cat ran", "old\nnew\n");
+    let each = "submit --in-place --reuse --array 0-1 -- sh -c 'ls >/dev/null; cat data | tee -a log >out{index}'";
+    cluster.prints(
+        &format!("for data in 1 1 2; do echo $data >data; {each}; done; xargs <log"),
+        "1 1 2 2\n",
+    );
 }
 
 #[test]

@@ -17,8 +17,10 @@ use node::descriptors::path_of;
 use node::display::format_bytes;
 use proto::description::RESULT_OUTPUT;
 use proto::limits::{OUTPUTS_PER_TASK, PACKED_OUTPUT_BYTES, PACKED_TASK_BYTES};
-use proto::reads::{PACKED_TRACE_BYTES, TRACE_OUTPUTS};
-use proto::segment::{NOTICES_MODE, NOTICES_OUTPUT, Output, OutputContent, OutputEntry};
+use proto::reads::PACKED_TRACE_BYTES;
+use proto::segment::{
+    NOTICES_MODE, NOTICES_OUTPUT, Output, OutputContent, OutputEntry, TRACE_OUTPUTS,
+};
 use proto::status::{Cause, OutputKind, TaskState};
 use rustix::fs::{FileType, fstat};
 

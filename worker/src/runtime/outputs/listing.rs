@@ -20,7 +20,7 @@ use node::keys::holds_keys_with;
 use proto::description::PATH_BYTES;
 use proto::flow::{self, TimesByPath};
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
-use proto::reads::TRACE_OUTPUTS;
+use proto::segment::TRACE_OUTPUTS;
 use proto::tree::ModificationTime;
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat, fstat, readlinkat, statat};
 use template::pattern::Pattern;
