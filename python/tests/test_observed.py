@@ -1,10 +1,13 @@
 """Reuse and resume know what calls have read. `OBSERVED_SEEDS` sets the number of random scripts."""
 
+import contextlib
+import functools
 import json
 import os
 import pathlib
 import pickle
 import random
+import sqlite3
 import tempfile
 
 import fsspec
@@ -119,18 +122,13 @@ def test_random_edits_run_exactly_the_calls_that_they_reach(scripts, seed):
     before, _ = json.loads(scripts.run(script))
     files = [all_ways[way] for way in ways] + rng.sample(HARMLESS, 2)
     rng.shuffle(files)
-    # Nothing sees what a child reads, so that edit comes last. In doubt, more calls run beside one.
-    has_child = "data/child" in files
-    for version, file in enumerate(sorted(files, key="data/child".__eq__), 1):
+    for version, file in enumerate(files, 1):
         edit(file, item := rng.choice(ITEMS), version)
         kept, fresh = json.loads(scripts.run(script))
-        if file == "data/child":
-            assert "not compared: what child processes read" in scripts.stderr
-            break
         assert [values for values, _ in kept] == fresh, (file, scripts.stderr)
         wanted = [] if file in HARMLESS else [item] if "{n}" in file else list(ITEMS)
         ran = [n for n in ITEMS if kept[n][1] != before[n][1]]
-        assert ran == wanted or has_child, (file, scripts.stderr)
+        assert ran == wanted, (file, scripts.stderr)
         assert "Warning" not in scripts.stderr
         before = kept
 
@@ -272,6 +270,43 @@ def test_a_program_may_read_beside_its_entry(client, again, tmp_path):
     assert run({"a": "a", "b": "b", "index": "1"}) == ["a1", "b1"]
     assert run({"a": "A", "c": "c"}) == ["A1", "c1"]
     assert run({"index": "2"}) == ["A2", "b2", "c2"]
+
+
+def test_compiled_code_is_observed_too(again, tmp_path):
+    def set_number(name, number):
+        with contextlib.closing(sqlite3.connect(tmp_path / name)) as database:
+            database.execute(f"pragma user_version = {number}")
+
+    @functools.cache
+    def number_in(path):
+        with contextlib.closing(sqlite3.connect(path)) as database:
+            return database.execute("pragma user_version").fetchone()[0]
+
+    # Only the first call of an interpreter opens the second file, and no item names it.
+    def add(name):
+        return number_in(f"{tmp_path}/{name}") + number_in(f"{tmp_path}/{'BASE'.lower()}")
+
+    for name, number in [("a", 1), ("b", 2), ("c", 3), ("base", 10)]:
+        set_number(name, number)
+    assert again(add, list("abca")) == [11, 12, 13, 11]
+    assert again(add, list("abca")) == []
+    set_number("c", 4)
+    assert again(add, list("abca")) == [14]
+    set_number("base", 20)
+    assert again(add, list("abca")) == [21, 22, 24, 21]
+    set_number("a", 5)
+    assert again(add, list("abca")).count(25) == 2
+
+
+def test_a_call_that_cannot_be_traced_runs_without_and_reuse_says_so(scripts):
+    script = """
+        import subprocess
+        def work(n):
+            return subprocess.check_output(["strace", "-o/dev/null", "echo", str(n)], text=True)[0]
+        print(*client.options(reuse="rows").map(work, range(3), name=HERE))
+        """
+    assert scripts.run(script) == scripts.run(script) == "0 1 2"
+    assert "not compared: what compiled code" in scripts.stderr
 
 
 def test_outputs_are_no_inputs_but_do_not_stay_those_of_other_code(client, again, tmp_path):

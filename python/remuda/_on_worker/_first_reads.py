@@ -17,6 +17,8 @@ import types
 from .._reads import Read
 from ._hooks import is_users, stack
 
+_PATH_BYTES = 4096
+
 # The positions in the user's functions that have led to a read.
 Place = tuple[tuple[str, int, object], ...]
 
@@ -30,20 +32,27 @@ def _position(code: types.CodeType, offset: int) -> tuple[str, int, object]:
     return code.co_filename, code.co_firstlineno, position
 
 
+def texts_in(item: bytes) -> list[str]:
+    """Returns the texts in a pickle that could be paths."""
+    # A batch has one pickle for each row. Their end raises the error.
+    pickles = io.BytesIO(item)
+    texts: list[str] = []
+    with contextlib.suppress(ValueError):
+        while True:
+            texts += [
+                os.fsdecode(it)
+                for _, it, _ in pickletools.genops(pickles)
+                if isinstance(it, (str, bytes)) and len(it) < _PATH_BYTES
+            ]
+    return texts
+
+
 def _is_named(read: Read, item: bytes) -> bool:
     """Returns true if a text in a pickle is the file's name, or a path that ends with it."""
     name = os.path.basename(read.name)
     if os.fsencode(name) not in item:
         return False
-    # A batch has one pickle for each row. Their end raises the error.
-    pickles = io.BytesIO(item)
-    texts: list[str | bytes] = []
-    with contextlib.suppress(ValueError):
-        while True:
-            texts += [
-                it for _, it, _ in pickletools.genops(pickles) if isinstance(it, (str, bytes))
-            ]
-    return any(os.path.basename(os.fsdecode(text).rstrip("/")) == name for text in texts)
+    return any(os.path.basename(text.rstrip("/")) == name for text in texts_in(item))
 
 
 class FirstReads:

@@ -1,4 +1,4 @@
-"""Reports what an interpreter reads and writes, as far as Python shows that.
+"""Reports the reads and writes that Python shows, with the code that makes them. `_traced.py` finds the others.
 
 The hooks stay for good, so only maps with reuse or resume get them, in interpreters of their own.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
+import pathlib
 import sys
 import threading
 import types
@@ -17,20 +18,18 @@ from .. import _reads
 from .._packing import _modules
 from .._reads import Read
 
-# The compiled parts of these get their data through Python.
-_TRANSPARENT = frozenset(
-    "numpy pandas scipy sklearn matplotlib PIL yaml pydantic_core markupsafe regex charset_normalizer "  # noqa: SIM905
-    "kiwisolver contourpy psutil orjson msgpack xxhash remuda".split()
-)
+_NETWORK = Read(_reads.UNSEEN, "what comes over the network", _reads.READS_NO_FILES)
 
-# pandas imports Arrow in any case, but these only for files.
-_ARROW_READERS = ("_parquet", "_dataset", "_csv", "_json", "_feather", "_orc")
+# A child process inherits all variables.
+_STARTS_CHILD = ("subprocess.Popen", "os.system", "os.posix_spawn", "os.fork")
 
-_CHILDREN = Read(_reads.UNSEEN, "what child processes read", _reads.RUNS_CODE)
-_UNSEEN_EVENTS = {
-    **dict.fromkeys(("subprocess.Popen", "os.system", "os.posix_spawn", "os.fork"), _CHILDREN),
-    "socket.connect": Read(_reads.UNSEEN, "what comes over the network", _reads.READS_NO_FILES),
-    "sqlite3.connect": Read(_reads.UNSEEN, "what sqlite3 reads", _reads.READS_FILES),
+# The uses that the worker logs for each event, and for each function that has none.
+_USES = {
+    "open": ("open", "update", "write"),
+    "os.listdir": ("open", "list"),
+    "os.scandir": ("open", "list"),
+    "os.mkdir": ("update",),
+    **dict.fromkeys(("stat", "lstat", "access", "readlink"), ("look",)),
 }
 
 # The functions of the standard library that show their caller a file's times.
@@ -38,6 +37,9 @@ _GIVE_TIMES = ("stat", "lstat", "getmtime", "getctime")
 
 # These read source files only to quote a line in a message. Code counts by its own digest.
 _QUOTE_SOURCE = ("traceback", "warnings", "_py_warnings")
+
+# Reading one of these as a path runs none of the user's code. `None` is the working folder.
+_PLAIN_PATHS = (str, bytes, pathlib.PurePath, type(None))
 
 # It stays without a hook.
 _read_link = os.readlink
@@ -114,6 +116,8 @@ class Hooks:
         self._listener = listener
         # The threads that are inside the listener, whose own reads do not count.
         self.busy: set[int] = set()
+        # The uses and paths that Python has shown, also those that do not count.
+        self.shown: set[tuple[str, str]] = set()
         handlers: dict[str, Handler] = {
             "open": self._on_open,
             "os.listdir": self._on_listing,
@@ -123,14 +127,13 @@ class Hooks:
             "os.link": lambda caller, path, *_: self._on_path(_reads.CONTENT, caller, path),
             "os.symlink": lambda *_: setattr(listener, "has_made_link", True),
             "import": self._on_import,
-            "ctypes.dlopen": self._on_library,
+            "socket.connect": self._on_connection,
+            **dict.fromkeys(_STARTS_CHILD, self._on_all_variables),
         }
-        for event, read in _UNSEEN_EVENTS.items():
-            handlers[event] = functools.partial(self._on_unseen, read)
 
         def audit(event: str, arguments: tuple[Any, ...]) -> None:
             if event in handlers:
-                self._report(handlers[event], arguments)
+                self._report(handlers[event], arguments, event)
 
         sys.addaudithook(audit)
         # Python has no events for these.
@@ -145,7 +148,12 @@ class Hooks:
         variables.__getitem__ = self._wrapped(variables.__getitem__, self._on_variable)
         variables.__iter__ = self._wrapped(variables.__iter__, self._on_all_variables)
 
-    def _report(self, handler: Handler, arguments: tuple[Any, ...]) -> None:
+    def _report(self, handler: Handler, arguments: tuple[Any, ...], event: str = "") -> None:
+        if event in _USES and arguments and isinstance(arguments[0], _PLAIN_PATHS):
+            # The working folder may be gone.
+            with contextlib.suppress(OSError):
+                path = os.path.abspath(os.fsdecode(arguments[0] or os.curdir))
+                self.shown.update((use, path) for use in _USES[event])
         thread = threading.get_ident()
         if thread in self.busy:
             return
@@ -168,7 +176,7 @@ class Hooks:
         @functools.wraps(original)
         def wrapper(*arguments: Any, **keywords: Any) -> Any:
             reported = _positional(arguments, keywords) if keywords else arguments
-            self._report(handler, reported)
+            self._report(handler, reported, original.__name__)
             result = original(*arguments, **keywords)
             if on_success and result:
                 self._report(on_success, (handler, *reported))
@@ -178,7 +186,6 @@ class Hooks:
 
     def _wrap(self, name: str, handler: Handler, on_success: Handler | None = None) -> None:
         import glob
-        import pathlib
 
         original = getattr(os, name)
         wrapper = self._wrapped(original, handler, on_success)
@@ -246,16 +253,11 @@ class Hooks:
             self._on_path(kind, caller, "." if path is None else path)
 
     def _on_import(self, caller: types.FrameType, name: str, file: str | None, *_: object) -> None:
-        package, _dot, inner = name.partition(".")
         if name.startswith("multiprocessing.popen"):
-            self._listener.share(_CHILDREN)
+            self._listener.share(Read(_reads.VARIABLE, _reads.ALL_VARIABLES))
         # Only a compiled module comes with its file.
-        if not file or package in _TRANSPARENT or "/lib-dynload/" in file or "__mypyc" in name:
-            return
-        is_idle = package == "pyarrow" and inner not in _ARROW_READERS
-        reach = _reads.READS_NO_FILES if is_idle else _reads.READS_FILES
-        self._listener.share(Read(_reads.UNSEEN, f"what {package.lstrip('_')} reads", reach))
-        self._on_path(_reads.CONTENT, caller, file)
+        if file:
+            self._on_path(_reads.CONTENT, caller, file)
 
     def _on_missing(
         self, caller: types.FrameType, name: str, folders: Any = None, *_: object
@@ -266,15 +268,10 @@ class Hooks:
                 for entry in (last, f"{last}.py"):
                     self._on_path(_reads.STATUS, caller, os.path.join(folder, entry))
 
-    def _on_library(self, caller: types.FrameType, name: object) -> None:
-        # Without a name it is the C library, which `import ctypes` itself opens.
-        if name or not _imports_library(caller):
-            self._listener.share(Read(_reads.UNSEEN, "what ctypes reads", _reads.READS_FILES))
-
-    def _on_unseen(self, read: Read, caller: types.FrameType, *_: object) -> None:
+    def _on_connection(self, caller: types.FrameType, *_: object) -> None:
         # Libraries look at the machine when they are imported.
         if not _imports_library(caller):
-            self._listener.share(read)
+            self._listener.share(_NETWORK)
 
     def _on_variable(self, caller: types.FrameType, _: object, name: str | bytes) -> None:
         reader = caller
@@ -286,6 +283,6 @@ class Hooks:
         if not is_ours(reader) and isinstance(name, (str, bytes)):
             self._listener.share(Read(_reads.VARIABLE, os.fsdecode(name), "own" * is_users(reader)))
 
-    def _on_all_variables(self, caller: types.FrameType, _: object) -> None:
+    def _on_all_variables(self, caller: types.FrameType, *_: object) -> None:
         if not _imports_library(caller):
             self._listener.share(Read(_reads.VARIABLE, _reads.ALL_VARIABLES))

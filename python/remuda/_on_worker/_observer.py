@@ -15,6 +15,7 @@ from typing import Any
 from .. import _once, _reads, _task
 from .._packing import _modules
 from .._reads import Link, Read
+from . import _traced
 from ._first_reads import FirstReads
 from ._hooks import Hooks, is_ours, is_standard, stack
 from ._kept_state import KeptState
@@ -31,6 +32,11 @@ _BOOKKEEPERS = frozenset(
 )
 
 _KEPT = Read(_reads.UNSEEN, "what calls may keep in arrays or compiled code", _reads.READS_NO_FILES)
+
+_UNTRACED = Read(_reads.UNSEEN, "what compiled code and child processes read", _reads.RUNS_CODE)
+
+# The state of a file that has changed since the call has read it. It equals no other.
+_CHANGING = "changing"
 
 # What these load outlasts the call, as does what a module loads.
 _LOADERS = (Script.__init__.__code__, _once.Built.__init__.__code__)
@@ -72,6 +78,10 @@ class Observer:
         # The C library reads it.
         self.share(Read(_reads.VARIABLE, "TZ"))
         self._hooks = Hooks(self)
+        self._log = _traced.Log(os.path.dirname(agent.progress))
+        self._attribution = _traced.Attribution()
+        if not self._log.is_written:
+            self.share(_UNTRACED)
 
     def begin_job(self) -> None:
         self._unsent = dict(self._links)
@@ -104,7 +114,7 @@ class Observer:
         self.was_absent = False
         name = self._name_of(path)
         if not name and kind not in _WRITES:
-            self._on_installed(kind, path, caller)
+            self._on_installed(path, kind, "importlib._bootstrap" in caller.f_code.co_filename)
         if not name or (_reads.WRITE, name) in self._current:
             return
         if kind in _reads.STATUSES and path in self._above_roots:
@@ -122,10 +132,9 @@ class Observer:
             self.was_absent = state == _reads.ABSENT
             self.add(Read(kind, name, state), caller)
 
-    def _on_installed(self, kind: str, path: str, caller: types.FrameType) -> None:
+    def _on_installed(self, path: str, kind: str, is_import: bool = False) -> None:
         """Makes a package count by its version and content, if a call has imported it or missed it."""
-        is_import = kind == _reads.CONTENT or "importlib._bootstrap" in caller.f_code.co_filename
-        package = _PACKAGE.match(path) if is_import else None
+        package = _PACKAGE.match(path) if is_import or kind == _reads.CONTENT else None
         if package and package[0] not in self._packages and self._root_of(path) is None:
             self._packages.add(package[0])
             state = self._states.of(_reads.PACKAGE, package[0])
@@ -166,7 +175,8 @@ class Observer:
     def end_call(self, outcome: Outcome, item: bytes) -> Outcome:
         if not _has_failed(outcome) and self._first_reads.has_left_out_read():
             self.share(_KEPT)
-        own = self._take_reads(item) if self._current or self._unlinked else []
+        has_reads = self._current or self._log.has_uses() or self._attribution.by_name
+        own = self._take_reads(item) if has_reads or self._unlinked else []
         return self._with_reads(outcome, self._link, own)
 
     def end_batch(
@@ -209,9 +219,55 @@ class Observer:
         self._loaded.clear()
         self._kept = None
         self._first_reads.end_call(own, item)
+        traced = self._traced_reads(current) if self._log.has_uses() else []
+        own += [read for read in traced if read.kind in _WRITES]
+        traced = [read for read in traced if read.kind not in _WRITES]
+        if traced or self._attribution.by_name:
+            named, shared = self._attribution.divide(traced, item)
+            own += named
+            for read in shared:
+                self.share(read)
         self._renew_links()
+        self._hooks.shown = set()
+        self._log.drop_own()
         self._hooks.busy.discard(threading.get_ident())
         return own
+
+    def _traced_reads(self, hooked: dict[tuple[str, str], Read]) -> list[Read]:
+        """Returns the reads and writes of the call that the hooks have not reported."""
+        logged = self._log.take()
+        shown = set(self._hooks.shown)
+        # A folder is listed through its descriptor, which has no links in its path.
+        shown.update([(use, os.path.realpath(it)) for use, it in shown if use == _traced.LIST])
+        unshown = [use for use in logged if (use.access, os.path.normpath(use.path)) not in shown]
+        uses, written = _traced.without_written(unshown)
+        reads = [Read(_reads.APPEND, name) for name in map(self._name_of, written) if name]
+        for use in uses:
+            if use.access == _traced.GAP:
+                self.share(Read(_reads.UNSEEN, use.path, _reads.READS_FILES))
+                continue
+            kind, real = _traced.KINDS[use.access], os.path.realpath(use.path)
+            given = real if ".." in use.path else os.path.normpath(use.path)
+            # The call may have made a link in its own folder.
+            for path in [given] if self._name_of(given) else {given, real}:
+                name = self._name_of(path)
+                if not name:
+                    self._on_installed(path, kind)
+                elif (kind, name) in hooked or (_reads.WRITE, name) in hooked:
+                    continue
+                elif name != path:
+                    reads.append(Read(kind, name))
+                elif path in self._above_roots or (use.is_provided and path == given):
+                    continue
+                elif state := self._state_after(use, path):
+                    reads.append(Read(kind, name, state))
+        return [read for read in reads if self._settled(read, is_written=False)]
+
+    def _state_after(self, use: _traced.Use, path: str) -> str | None:
+        if use.stamp == _reads.ABSENT and not os.path.islink(path):
+            return _reads.ABSENT
+        state = self._states.of(_traced.KINDS[use.access], path)
+        return state if _traced.stamp_of(path) == use.stamp else _CHANGING
 
     def _renew_links(self) -> None:
         in_doubt = self._first_reads.in_doubt()

@@ -211,7 +211,7 @@ class Calls:
                 id=job,
                 name=name,
                 count=sum(end - start for start, end in retry[1]) if retry else len(self),
-                options=_with_own_interpreters(options, token),
+                options=_with_own_interpreters(options, token, is_observed),
                 program=pickle.dumps(header, 4),
                 code=[it.pointer for it in trees],
                 files=self._named_files(),
@@ -275,7 +275,7 @@ def _below(
     return dataclasses.replace(options.changed({"priority": priority}), owner=owner)
 
 
-def _with_own_interpreters(options: Options, token: str) -> Options:
+def _with_own_interpreters(options: Options, token: str, is_observed: bool) -> Options:
     """Adds variables that keep other jobs out of the interpreters. The agent reads the first."""
     own = {
         "_REMUDA_MAX_CALLS": options.max_calls,
@@ -284,6 +284,8 @@ def _with_own_interpreters(options: Options, token: str) -> Options:
         "_REMUDA_FOLDER": options.in_place or options.workdir,
         # A call with checkpoints has its own interpreter, and goes on only with equal variables.
         VARIABLE: "checkpoint" not in options.plain and token,
+        # The worker then traces them.
+        "_REMUDA_OBSERVE": int(is_observed),
     }
     variables = [(name, str(value)) for name, value in own.items() if value]
     return dataclasses.replace(options, env=(*options.env, *variables)) if variables else options

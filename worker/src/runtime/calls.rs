@@ -33,6 +33,7 @@ use super::error::RunError;
 use super::inputs::read_wait::ReadWait;
 use super::outputs::remains::Remains;
 use super::process::conclusion::{Conclusion, conclude};
+use super::process::observation::scope_of_calls;
 use super::process::software::Wish;
 use super::stage::{Stage, folder_in_place};
 use super::task::{RemainingTasks, Task};
@@ -62,7 +63,7 @@ pub(super) fn execute(
 ) -> TaskEnd {
     let mut run = Run::new(context, slot.number, slot.epoch, *task, following, cancel);
     let ending = wake.map_err(RunError::from).and_then(|wake| {
-        let environment = Environment::of(
+        let mut environment = Environment::of(
             task,
             context.spawner.user(),
             calls,
@@ -70,6 +71,11 @@ pub(super) fn execute(
             Wish::of(task.spec, &task.spec.options.start)?,
             context.cluster(),
         );
+        if task.spec.description.is_observed()
+            && context.observations.obstacle(task.spec.job).is_none()
+        {
+            environment.scope = Some(scope_of_calls(task.spec, &context.spawner).into());
+        }
         if let Start::InPlace(path) = &task.spec.options.start {
             // The job's own code enters the folder.
             folder_in_place(path, context.spawner.user())?;
@@ -87,7 +93,11 @@ pub(super) fn execute(
             let was_crowded = interpreter.is_used
                 && matches!(ending.cause, Cause::MemoryLimit | Cause::ProcessLimit);
             if std::mem::take(&mut run.must_repeat) || was_crowded {
-                interpreter = Interpreter::start(context, &interpreter.environment, cancel, &wake)?;
+                if let Some(obstacle) = interpreter.obstacle.take() {
+                    context.observations.add_obstacle(task.spec.job, obstacle);
+                    environment.scope = None;
+                }
+                interpreter = Interpreter::start(context, &environment, cancel, &wake)?;
                 run.resume(&mut interpreter, &wake)?;
                 continue;
             }

@@ -158,6 +158,7 @@ class Agent:
             self._unwritten.register(stream, select.POLLIN)
         self._scratch = os.open(".", os.O_RDONLY)
         self._scratch_path = os.getcwd()
+        self._outputs = os.dup(self._scratch)
         self._peak = self._least_peak = 0
         self._cpu = 0
         self._calls_left = int(os.environ.get("_REMUDA_MAX_CALLS", -1))
@@ -435,8 +436,9 @@ class Agent:
         has_grown = (peak > self._peak or not self._first_bytes) and self._has_grown()
         self._peak = peak
         try:
+            # An observer would note each path.
             is_clean = (
-                os.fstat(self._scratch).st_mtime == os.stat(self.outputs).st_mtime == CLEAN[1]
+                os.fstat(self._scratch).st_mtime == os.fstat(self._outputs).st_mtime == CLEAN[1]
             )
         except OSError:
             is_clean = False
@@ -498,6 +500,9 @@ class Agent:
         self._restore_streams()
         os.fchdir(self._scratch)
         os.makedirs(self.outputs, exist_ok=True)
+        outputs = os.open(self.outputs, os.O_PATH)
+        os.dup2(outputs, self._outputs, inheritable=False)
+        os.close(outputs)
         for folder in (self.outputs, self._scratch_path, os.path.dirname(self.progress)):
             for entry in os.scandir(folder):
                 if not entry.is_dir(follow_symlinks=False):

@@ -11,8 +11,8 @@ use crate::logic::capacity::{DEVICE_VARIABLE, DeviceVariables};
 use crate::runtime::process::software::Wish;
 use crate::runtime::task::Task;
 use crate::secrets::Secrets;
-use crate::spawn::TaskUser;
 use crate::spawn::programs::is_executable;
+use crate::spawn::{Scope, TaskUser};
 
 /// The settings that an interpreter was started with.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub(super) struct Environment {
     cpu_milli: u32,
     pub(super) memory_bytes: u64,
     pub(super) has_checkpoints: bool,
+    /// Set if its reads are observed.
+    pub(super) scope: Option<Box<Scope>>,
 }
 
 impl Environment {
@@ -60,6 +62,7 @@ impl Environment {
             cpu_milli: description.cpu_milli,
             memory_bytes: task.memory_bytes,
             has_checkpoints: task.spec.options.checkpoint.is_some(),
+            scope: None,
         }
     }
 

@@ -59,6 +59,14 @@ impl Interpreter {
             let mut interpreter = Interpreter::spawn(context, environment, &program, cancel)?;
             match interpreter.await_start(context, cancel, wake) {
                 Ok(()) => return Ok(interpreter),
+                Err(_) if interpreter.obstacle.is_some() => {
+                    let mut unobserved = environment.clone();
+                    unobserved.scope = None;
+                    let mut interpreter = Interpreter::start(context, &unobserved, cancel, wake)?;
+                    // So the next call finds it, and does not try again.
+                    interpreter.environment = environment.clone();
+                    return Ok(interpreter);
+                }
                 Err(RunError::Task(Cause::NotStarted, reason) | RunError::Unfit(reason)) => {
                     tried.push(format!("{}: {reason}", program.display()));
                 }
@@ -89,6 +97,7 @@ impl Interpreter {
         variables.extend(environment.variables());
         keep_one_variable(&mut variables, &environment.devices);
         let mut command = command_in(&made, program.to_owned(), variables);
+        command.scope.clone_from(&environment.scope);
         let stable_paths = StablePaths::of_call(&made);
         let mark = made.add_file("printed");
         let folder = Folder(Some(made));
@@ -135,6 +144,7 @@ impl Interpreter {
             is_used: false,
             process: None,
             exit_code: None,
+            obstacle: None,
             sampled_bytes: 0,
             owed_us: 0,
             has_lost_stdout: false,
@@ -299,7 +309,8 @@ impl Interpreter {
                 Answer::NotStarted { reason, blame, .. } => {
                     return Err(RunError::of_start(blame, reason));
                 }
-                Answer::Ended { exit_code, stdout_error, .. } => {
+                Answer::Ended { exit_code, stdout_error, seen, .. } => {
+                    self.obstacle = seen.and_then(|seen| seen.obstacle);
                     (self.exit_code, self.has_lost_stdout) =
                         (Some(exit_code), stdout_error.is_some());
                 }

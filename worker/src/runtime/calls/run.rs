@@ -682,6 +682,11 @@ impl<'a> Run<'a> {
             self.await_last_checkpoint(interpreter, wake)?;
         }
         interpreter.end(self.context, cause == Cause::TimeLimit, wake)?;
+        if interpreter.obstacle.is_some() {
+            self.must_repeat = true;
+            self.give_back();
+            return Ok(Ending::exit(EXIT_KILLED));
+        }
         self.narrow();
         self.must_repeat = self.task.spec.runs_in_batches()
             && self.claimed > 0

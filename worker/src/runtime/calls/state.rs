@@ -74,6 +74,8 @@ pub(super) struct Interpreter {
     pub(super) is_used: bool,
     pub(super) process: Option<node::process::ProcessHandle>,
     pub(super) exit_code: Option<i32>,
+    /// Set if it has ended, or not begun, because it cannot run under an observer.
+    pub(super) obstacle: Option<String>,
     pub(super) sample_due: Instant,
     /// The memory of all its processes at the last sample, and the cost of measuring it.
     pub(super) sampled_bytes: u64,

@@ -19,7 +19,7 @@ use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
 use template::PlaceholderValues;
 
-use super::observation::scope_of;
+use super::observation::scope_of_command;
 use super::software::Software;
 use super::startup::DEFAULT_PATH;
 use crate::gpus::keep_one_variable;
@@ -72,7 +72,10 @@ impl Invocation<'_> {
         self.mirror.inspect(|mirror| mirror.set_variables(&mut environment, self.folder));
         let spec = self.task.spec;
         let scope = if spec.description.is_observed() {
-            Some(scope_of(spec, &self.context.spawner, environment.get(OsStr::new("PATH"))).into())
+            Some(
+                scope_of_command(spec, &self.context.spawner, environment.get(OsStr::new("PATH")))
+                    .into(),
+            )
         } else {
             None
         };

@@ -87,8 +87,8 @@ impl Observations {
     }
 }
 
-/// Returns what counts for a command. `search_path` is the worker's `PATH`.
-pub(crate) fn scope_of(spec: &JobSpec, spawner: &Spawner, search_path: Option<&OsString>) -> Scope {
+/// Returns what counts for a job's tasks, apart from the worker's `PATH`.
+fn scope_of(spec: &JobSpec, spawner: &Spawner) -> Scope {
     let provided =
         [spawner.folder().parent(), spawner.temporary().link(), Some(Path::new(STABLE_ROOT))];
     let mut scope = Scope {
@@ -103,8 +103,30 @@ pub(crate) fn scope_of(spec: &JobSpec, spawner: &Spawner, search_path: Option<&O
             shared.push(folder);
         }
         scope.only_below = Some(shared);
-    } else if spec.description.environment.iter().all(|(name, _)| name != "PATH") {
+    }
+    scope
+}
+
+/// Returns what counts for a command. `search_path` is the worker's `PATH`.
+pub(crate) fn scope_of_command(
+    spec: &JobSpec,
+    spawner: &Spawner,
+    search_path: Option<&OsString>,
+) -> Scope {
+    let mut scope = scope_of(spec, spawner);
+    if !spec.options.has_image
+        && spec.description.environment.iter().all(|(name, _)| name != "PATH")
+    {
         scope.search_path = RawPath::of(search_path.cloned().unwrap_or_default());
+    }
+    scope
+}
+
+/// Returns what counts for calls. Their uploads count by the entries that they read, also in an image.
+pub(crate) fn scope_of_calls(spec: &JobSpec, spawner: &Spawner) -> Scope {
+    let mut scope = Scope { has_log: true, ..scope_of(spec, spawner) };
+    if let Some(shared) = &mut scope.only_below {
+        shared.extend(scope.provided.iter().cloned());
     }
     scope
 }

@@ -1,21 +1,16 @@
-//! Collects the paths that a task uses, and decides which of them count.
+//! Collects the paths that a task uses, and makes its trace of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
 use std::fs;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
 use client::reads::Inspector;
 use proto::mirror::RawPath;
-use proto::reads::{Read, State, Subject, Trace, is_litter};
+use proto::reads::{Read, State, Subject, Trace};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 
-/// What lies here describes the machine, and is no input.
-const OF_MACHINE: [&str; 5] = ["/proc", "/sys", "/dev", "/run", "/etc"];
-
-const LIBRARY_FOLDERS: [&str; 4] = ["/lib", "/lib64", "/usr/lib", "/usr/lib64"];
+use super::scope::{Access, Scope, has_litter};
 
 /// The most bytes of paths and names in a record. It must fit into an answer of the helper.
 const RECORD_BYTES: usize = 12 << 20;
@@ -28,21 +23,6 @@ const HASHED_BYTES: u64 = 512 << 20;
 
 /// The most paths of the task's own folders that are remembered for one purpose.
 const OWN_PATHS: usize = 100_000;
-
-/// Says which paths are of interest.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Scope {
-    /// The folders that the worker provides. Their content is in the task's key.
-    pub(crate) provided: Vec<RawPath>,
-    /// For a task in an image: the only folders of the machine that count.
-    pub(crate) only_below: Option<Vec<RawPath>>,
-    /// The worker's `PATH`, unless the job has its own.
-    pub(crate) search_path: RawPath,
-    /// For the task of a flow: the provided folders that have the layout of the project. It starts in the first.
-    pub(crate) project_roots: Vec<RawPath>,
-    /// The first parts of the included paths.
-    pub(crate) included: BTreeSet<RawPath>,
-}
 
 /// What an observer has found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,21 +38,6 @@ pub(crate) struct Seen {
     pub(crate) made_above_missed: BTreeSet<RawPath>,
     /// Set if the task was killed, or not started, because it cannot run under an observer.
     pub(crate) obstacle: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Access {
-    Read,
-    List,
-    /// It gets another name, or a link, by which all that it holds may be read.
-    TakeWhole,
-    /// It is read, and perhaps written.
-    Update,
-    /// It is removed or cut, if it is there.
-    Change,
-    /// It is made if it is absent, and otherwise perhaps read or replaced.
-    Make,
-    Write,
 }
 
 pub(super) struct Record {
@@ -128,41 +93,8 @@ fn target_of(path: &Path) -> (PathBuf, bool) {
     (path.to_owned(), false)
 }
 
-fn has_litter(path: &Path) -> bool {
-    path.iter().any(|name| is_litter(name.as_bytes()))
-}
-
-fn is_system_library(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().as_bytes();
-    let is_shared_object = name.ends_with(b".so") || memchr::memmem::find(name, b".so.").is_some();
-    // The modules of interpreters have other names.
-    let is_library = is_shared_object && (name.starts_with(b"lib") || name.starts_with(b"ld-"));
-    is_library && LIBRARY_FOLDERS.iter().any(|folder| path.starts_with(folder))
-}
-
 fn size_of_entry(path: &Path) -> usize {
     ENTRY_BYTES + path.as_os_str().len()
-}
-
-impl Scope {
-    fn is_provided(&self, path: &Path) -> bool {
-        self.provided.iter().any(|folder| path.starts_with(folder))
-    }
-
-    fn counts(&self, path: &Path) -> bool {
-        // Tasks call this program for checkpoints and progress, and an upgrade must not cost their results.
-        let is_remuda = path.file_name() == Some(OsStr::new("remuda")) && !path.is_dir();
-        path.is_absolute()
-            && self.only_below.as_ref().is_none_or(|all| all.iter().any(|it| path.starts_with(it)))
-            && !OF_MACHINE.iter().any(|folder| path.starts_with(folder))
-            && !is_system_library(path)
-            && !has_litter(path)
-            && !is_remuda
-    }
-
-    fn in_project(&self, path: &Path) -> Option<PathBuf> {
-        self.project_roots.iter().find_map(|root| Some(path.strip_prefix(root).ok()?.to_owned()))
-    }
 }
 
 impl Record {
@@ -271,7 +203,7 @@ impl Record {
         }
         // A task that waits for a file uses the one that comes.
         let known = self.paths.get(&path).filter(|state| **state != State::Absent);
-        if known.is_some() && matches!(access, Access::Read | Access::TakeWhole)
+        if known.is_some() && matches!(access, Access::Look | Access::Read | Access::TakeWhole)
             || !self.counts(&path)
         {
             return;
@@ -391,27 +323,4 @@ fn is_unchanged(then: &State, now: &State) -> bool {
             .map(|file| (file.length, file.stamp.map(|stamp| (stamp.inode, stamp.modified_ns))))
     };
     if then.file().is_some() { essence(then) == essence(now) } else { then == now }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_machine_its_libraries_and_caches_do_not_count() {
-        for (path, counts) in [
-            ("/usr/bin/awk", true),
-            ("/data/ref.fa", true),
-            ("/opt/tool/lib/libtool.so.1", true),
-            ("/usr/lib/python3/dist-packages/yaml/_yaml.cpython-311.so", true),
-            ("/etcetera/a", true),
-            ("/usr/lib/x86_64-linux-gnu/libc.so.6", false),
-            ("/etc/passwd", false),
-            ("/proc/self/maps", false),
-            ("/data/lab/__pycache__/a.pyc", false),
-            ("pipe:[7]", false),
-        ] {
-            assert_eq!(Scope::default().counts(path.as_ref()), counts, "{path}");
-        }
-    }
 }

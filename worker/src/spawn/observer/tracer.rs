@@ -12,7 +12,9 @@ use client::reads::Inspector;
 use rustix::process::{Pid, Signal, WaitOptions, getegid, geteuid, kill_process, waitpid};
 
 use super::filter::{ARCHITECTURE, Call, PathAt, call_with};
-use super::record::{Access, Record, Scope, Seen};
+use super::log::Log;
+use super::record::{Record, Seen};
+use super::scope::{Access, Scope};
 
 const OPTIONS: i32 = libc::PTRACE_O_TRACESECCOMP
     | libc::PTRACE_O_TRACECLONE
@@ -28,6 +30,7 @@ const GET_SYSCALL_INFO: c_long = 0x420e;
 const TEXT_PIECE: usize = 512;
 
 const CLOSED_PROCESS: &str = "what a process has read that lets no other one look into it";
+const NO_LOG: &str = "a log that cannot be written";
 const RING: &str = "what a program has read through io_uring";
 
 /// `struct ptrace_syscall_info` at a stop by seccomp.
@@ -46,6 +49,8 @@ struct SyscallInfo {
 /// The tracer of one task. The helper passes on to it each stop that `wait4` reports.
 pub(in crate::spawn) struct Observer {
     record: Record,
+    /// It takes the uses in place of the record.
+    log: Option<Log>,
     /// It is readable after a stop or an exit.
     signals: OwnedFd,
     /// What the task has tried that cannot work while it is traced.
@@ -111,11 +116,14 @@ impl Observer {
         }
         // SAFETY: the descriptor is new, and has no other owner.
         let signals = unsafe { OwnedFd::from_raw_fd(signals) };
+        let log = if scope.has_log { Some(Log::new(scope.clone())) } else { None };
         let mut observer =
-            Observer { record: Record::new(scope, inspector), signals, obstacle: None };
-        observer
-            .record
-            .add(&resolved(pid, None, program.to_owned()).unwrap_or_default(), Access::Read);
+            Observer { record: Record::new(scope, inspector), log, signals, obstacle: None };
+        observer.add(
+            pid,
+            &resolved(pid, None, program.to_owned()).unwrap_or_default(),
+            Access::Read,
+        );
         observer.add_program(pid);
         _ = kill_process(pid, Signal::CONT);
         // A stop may have come before the signal was blocked.
@@ -162,10 +170,32 @@ impl Observer {
         }
     }
 
+    fn add(&mut self, pid: Pid, path: &Path, access: Access) {
+        match &mut self.log {
+            None => self.record.add(path, access),
+            Some(log) => {
+                if log.add(pid, path, access).is_err() {
+                    self.obstacle = Some(NO_LOG.to_owned());
+                }
+            }
+        }
+    }
+
+    fn add_gap(&mut self, words: &str) {
+        match &mut self.log {
+            None => self.record.add_gap(words),
+            Some(log) => {
+                if log.add_gap(words).is_err() {
+                    self.obstacle = Some(NO_LOG.to_owned());
+                }
+            }
+        }
+    }
+
     /// The kernel opens the interpreter of a script by itself.
     fn add_program(&mut self, pid: Pid) {
         if let Ok(program) = fs::read_link(format!("/proc/{pid}/exe")) {
-            self.record.add(&program, Access::Read);
+            self.add(pid, &program, Access::Read);
         }
         // That is the word after `#!`, with the links that lead to the program.
         let words = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -173,7 +203,7 @@ impl Observer {
             words.into_iter().take_while(|byte| *byte != 0).collect(),
         ));
         if first.is_absolute() {
-            self.record.add(&first, Access::Read);
+            self.add(pid, &first, Access::Read);
         }
     }
 
@@ -198,7 +228,7 @@ impl Observer {
             .add_call(pid, call, &info.arguments)
             .is_err_and(|it| it.kind() == io::ErrorKind::PermissionDenied)
         {
-            self.record.add_gap(CLOSED_PROCESS);
+            self.add_gap(CLOSED_PROCESS);
         }
     }
 
@@ -212,45 +242,44 @@ impl Observer {
             )
         };
         match call {
-            Call::Open(at) => self.record.add(&path(at)?, access_of(arguments[at.text + 1] as i32)),
+            Call::Open(at) => self.add(pid, &path(at)?, access_of(arguments[at.text + 1] as i32)),
             Call::OpenWithStruct(at) => {
                 let mut flags = [0; 4];
                 read_memory(pid, arguments[at.text + 1] as usize, &mut flags)?;
-                self.record.add(&path(at)?, access_of(i32::from_le_bytes(flags)));
+                self.add(pid, &path(at)?, access_of(i32::from_le_bytes(flags)));
             }
-            Call::Look(at) => self.record.add(&path(at)?, Access::Read),
+            Call::Look(at) => self.add(pid, &path(at)?, Access::Look),
             Call::Execute(at) => {
                 let program = path(at)?;
                 if needs_privileges(&program) {
                     self.obstacle = Some(format!("the setuid program {}", program.display()));
                 }
-                self.record.add(&program, Access::Read);
+                self.add(pid, &program, Access::Read);
             }
-            Call::List => {
-                self.record.add(&folder_of(pid, Some(arguments[0] as i32))?, Access::List)
-            }
-            Call::Make(at) => self.record.add(&path(at)?, Access::Make),
-            Call::Change(at) => self.record.add(&path(at)?, Access::Change),
+            Call::List => self.add(pid, &folder_of(pid, Some(arguments[0] as i32))?, Access::List),
+            Call::Make(at) => self.add(pid, &path(at)?, Access::Make),
+            Call::Change(at) => self.add(pid, &path(at)?, Access::Change),
             Call::Name { from, to, keeps_first } => {
                 let from = path(from)?;
-                self.record.add(&from, Access::TakeWhole);
+                self.add(pid, &from, Access::TakeWhole);
                 if !keeps_first {
-                    self.record.add(&from, Access::Change);
+                    self.add(pid, &from, Access::Change);
                 }
-                self.record.add(&path(to)?, Access::Make);
+                self.add(pid, &path(to)?, Access::Make);
                 self.record.forget_targets();
             }
             Call::MakeLink(at) => {
                 let link = path(at)?;
-                self.record.add(&link, Access::Make);
-                self.record.add(
+                self.add(pid, &link, Access::Make);
+                self.add(
+                    pid,
                     &link.with_file_name("").join(text_at(pid, arguments[0])?),
                     Access::TakeWhole,
                 );
                 self.record.forget_targets();
             }
             Call::Trace => self.obstacle = Some("a debugger or sanitizer".to_owned()),
-            Call::BeginRing => self.record.add_gap(RING),
+            Call::BeginRing => self.add_gap(RING),
         }
         Ok(())
     }
