@@ -35,7 +35,9 @@ function rails(lines, step, row) {
         element("svg:line", { x1: x(it.lane), x2: x(it.lane), y1: it.first === row ? DOT : 0, y2: "100%" })
     );
     const into = lines.filter((it) => step.needs.includes(it.name)).map((it) =>
-        element("svg:path", { d: `M${x(it.lane)} 0C${x(it.lane)} ${DOT * 0.7} ${own} ${DOT * 0.3} ${own} ${DOT}` })
+        element("svg:path", {
+            d: `M${x(it.lane)} 0C${x(it.lane)} ${DOT * 0.7} ${own} ${DOT * 0.3} ${own} ${DOT}`,
+        })
     );
     const width = LANE * (1 + Math.max(...lines.map((it) => it.lane)));
     const dot = element("svg:circle", { cx: own, cy: DOT, r: 5, "data-state": stateOfStep(step) });
@@ -71,7 +73,8 @@ function usage(step) {
     /** @type {Polled<Report> | undefined} */
     const polled = step.jobs.length ? use(`jobs/${step.jobs[0]}/report`, 5) : undefined;
     const used = polled?.value?.usage;
-    if (!used?.tasks) return [0, 1, 2].map(() => h("span.muted", "–"));
+    // A blocked task starts no program.
+    if (!used?.tasks || step.blocked === step.tasks) return [0, 1, 2].map(() => h("span.muted", "–"));
     const { p50, sum } = used.wall_us.statistics;
     return [time(p50 / 1e6), time(sum / 1e6), bytes(used.peak_memory_bytes.statistics.max)];
 }
@@ -84,7 +87,11 @@ function rowSection(title, rows) {
         named(reason),
     ]);
     return rows.length > 0 &&
-        section(title, counted(rows.length, "row"), h("div.card.flush", table(["Step", "Row", "Reason"], cells)));
+        section(
+            title,
+            counted(rows.length, "row"),
+            h("div.card.flush", table(["Step", "Row", "Reason"], cells)),
+        );
 }
 
 /** @param {string} id */
@@ -104,11 +111,19 @@ export function flowPage(id) {
         counts(step),
         ...usage(step),
     ]);
-    const columns = [".rails", "Step", "State", "Tasks.tasks", "Median time.number.wide", "All time.number.wide", "Most memory.number.wide"];
+    const columns = [
+        ".rails",
+        "Step",
+        "State",
+        "Tasks.tasks",
+        "Median time.number.wide",
+        "All time.number.wide",
+        "Most memory.number.wide",
+    ];
     return [
         head([named(flow.flow), " ", badge(flow.state)], [`run ${flow.run}`, named(flow.project)]),
         rowSection("Failed", flow.failed),
-        section("Steps", "reused tasks are in no time", h("div.card.flush.graph", table(columns, rows))),
+        section("Steps", "the times leave out reused tasks", h("div.card.flush.graph", table(columns, rows))),
         rowSection("Skipped", flow.skipped),
     ];
 }

@@ -383,7 +383,7 @@ class Client:
         accept: bool | str | Iterable[str] = False,
         until: str | Iterable[str] = (),
     ) -> FlowRun:
-        """Submits a file with `flow = "NAME"`. `variables` is `--set`, and the others are the flags of these names."""
+        """Submits a file with `flow = "NAME"`. `variables` is `--set`; the others are named as flags."""
         texts = {name: variable_text(value) for name, value in (variables or {}).items()}
         # The empty name stands for all steps.
         accepted = [""] * accept if isinstance(accept, bool) else accept

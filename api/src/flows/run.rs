@@ -97,6 +97,12 @@ impl FlowRun {
         all
     }
 
+    /// Returns its number, from 1. An unchanged flow keeps that of the run before.
+    #[must_use]
+    pub fn number(&self) -> u64 {
+        self.run.number
+    }
+
     /// Returns a reader for repeated looks.
     #[doc(hidden)]
     pub fn reader(&self) -> Result<RunReader> {

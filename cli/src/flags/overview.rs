@@ -3,12 +3,11 @@
 //! Each command's help and flags are defined with the command. This module only decides where it is
 //! listed.
 
+use std::ffi::OsString;
 use std::fmt::Write;
 
-use std::ffi::OsString;
-
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Command, CommandFactory, Error, FromArgMatches};
+use clap::{ArgMatches, Command, CommandFactory, Error, FromArgMatches};
 use terminal::output::style;
 
 use super::Flags;
@@ -69,12 +68,15 @@ pub(crate) fn parse() -> Flags {
 /// Reads `remuda run flow.toml` as `remuda run --file flow.toml`. As a command, that word would take the flags
 /// behind it for its own.
 fn with_flag_of_flow(mut words: Vec<OsString>) -> Vec<OsString> {
+    // Behind a program, the flag would be one of its arguments.
+    let has_file =
+        |matches: ArgMatches| matches.subcommand().is_some_and(|(_, own)| own.contains_id("file"));
     let is_flow = |at: &usize| {
         let with_flag =
             words[..*at].iter().map(OsString::as_os_str).chain(["--file".as_ref(), &*words[*at]]);
         words[*at].as_encoded_bytes().ends_with(b".toml")
             && !words[..*at].iter().any(|word| word == "--file")
-            && command().try_get_matches_from(with_flag).is_ok()
+            && command().try_get_matches_from(with_flag).is_ok_and(has_file)
     };
     if words.get(1).is_some_and(|word| word == "run" || word == "submit")
         && let Some(at) = (2..words.len()).find(is_flow)
@@ -194,6 +196,28 @@ mod tests {
         listed.sort_unstable();
         shown.sort_unstable();
         assert_eq!(listed, shown);
+    }
+
+    #[test]
+    fn only_a_toml_file_in_the_place_of_the_program_is_a_flow() {
+        for (written, is_flow) in [
+            ("run f.toml --dry-run", true),
+            ("run --vars v.toml f.toml", true),
+            ("submit --cluster lab f.toml", true),
+            ("run cat a.toml", false),
+            ("run cat ::: a.toml", false),
+            ("submit -- cat a.toml", false),
+            ("submit --input a.toml -- true", false),
+        ] {
+            let words = ["remuda"].into_iter().chain(written.split(' ')).map(OsString::from);
+            let read = with_flag_of_flow(words.collect()).join(" ".as_ref());
+            let wanted = if is_flow {
+                written.replace("f.toml", "--file f.toml")
+            } else {
+                written.to_owned()
+            };
+            assert_eq!(read, *format!("remuda {wanted}"));
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-"""Reports the reads and writes that Python shows, with the code that makes them. `_traced.py` finds the others.
+"""Reports the reads and writes that Python shows, with their stacks. `_traced.py` finds the others.
 
 The hooks stay for good, so only maps with reuse or resume get them, in interpreters of their own.
 """

@@ -110,12 +110,12 @@ def without_written(uses: list[Use]) -> tuple[list[Use], set[str]]:
 class Attribution:
     """Says for which calls such reads count.
 
-    No stack tells if a cache keeps what was read. So it counts for all later calls too, unless the item names the
-    file or its folder. Then it does so only once a later item names that, and may have been served from a cache.
+    No stack tells if a cache keeps what was read. So it counts for all later calls too, unless the item
+    names the file or its folder. Then it does so only once a later item names that too.
     """
 
     def __init__(self) -> None:
-        # The reads that have counted only for their own calls, by the file's name or the folder that the item has.
+        # The reads that have counted only for their own calls, by the name or folder that the item has.
         self.by_name: dict[str, set[Read]] = {}
 
     def divide(self, reads: list[Read], item: bytes) -> tuple[list[Read], list[Read]]:

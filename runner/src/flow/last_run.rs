@@ -91,7 +91,10 @@ impl LastRun {
         let mark = mark.context(|| format!("change {}", mark_path.display()))?;
         let (run, steps) = flow.submit(&cluster, &mut RemoteBar::default())?;
         drop(flow);
-        output::notes(Code::Reused, steps.iter().map(report::planned));
+        // A first run has nothing to explain.
+        if run.number() > 1 || steps.iter().any(|step| step.reused + step.continued > 0) {
+            output::notes(Code::Reused, steps.iter().map(report::planned));
+        }
         Ok(LastRun {
             run,
             cluster,

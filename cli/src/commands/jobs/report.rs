@@ -65,7 +65,8 @@ fn report_steps(
         let Usage { tasks, wall_us, peak_memory_bytes, .. } = &report.usage;
         let mut cells = vec![step.name.clone()];
         cells.extend([step.done, step.failed, step.blocked, *tasks].map(|count| count.to_string()));
-        if *tasks > 0 {
+        // A blocked task starts no program.
+        if *tasks > step.blocked {
             let times = [wall_us.statistics.p50, wall_us.statistics.max, wall_us.statistics.sum];
             cells.extend(times.map(|us| format_time(Duration::from_micros(us))));
             cells.push(format_bytes(peak_memory_bytes.statistics.max));
