@@ -21,6 +21,7 @@ import remuda
 
 PROGRAM = Path(sys.executable).with_name("remuda")
 SHAPES = ["temporary", "optional", "product", "filter", "pieces", "pair", "group"]
+EDITS = ["lane", "sample", "content", "order", "command", "outside", "outside", "switch", "none"]
 
 
 @dataclasses.dataclass
@@ -41,6 +42,10 @@ class Model:
         self.folder = folder
         self.shapes = self.draw.sample(SHAPES, len(SHAPES))
         self.versions = dict.fromkeys([*SHAPES, "read", "report"], 0)
+        # Each step also prints a file that lies outside the project.
+        self.outside = folder.with_name(f"{folder.name}-outside")
+        self.outside.mkdir()
+        self.outside_versions = dict(self.versions)
         self.is_on = True
         self.lanes = {("a", "1"): "first\n", ("b c", "1"): "bad\n", ("a", "2"): "second\n"}
         self.edit_count = 0
@@ -50,7 +55,7 @@ class Model:
         self.edit_count += 1
         text = f"{self.draw.choice(['good', 'good', 'bad'])} {self.edit_count}\n"
         lane = self.draw.choice([it for it in self.lanes if it[0] != "a"])
-        kind = self.draw.choice(["lane", "sample", "content", "order", "command", "switch", "none"])
+        kind = self.draw.choice(EDITS)
         if kind == "lane":
             self.lanes[lane[0], f"x{self.edit_count}"] = text
         elif kind == "sample":
@@ -61,6 +66,8 @@ class Model:
             self.lanes = dict(self.draw.sample(list(self.lanes.items()), len(self.lanes)))
         elif kind == "command":
             self.versions[self.draw.choice(list(self.versions))] += 1
+        elif kind == "outside":
+            self.outside_versions[self.draw.choice(list(self.versions))] += 1
         elif kind == "switch":
             self.is_on = not self.is_on
         return kind
@@ -98,13 +105,15 @@ class Model:
 
     def step(self, name, rows, code="cat {input:in}", /, **keys):
         head = f"{name}{self.versions[name]}"
-        self.add_text(name, rows[0][0], f"echo {head}; {code}", **keys)
+        outside = f"-{self.outside_versions[name]}"
+        (self.outside / name).write_text(outside)
+        self.add_text(name, rows[0][0], f"echo {head}$(cat {self.outside}/{name}); {code}", **keys)
         tasks = []
         for row, reads in rows:
             texts = [it.text for it in reads if it.text is not None]
             runs = len(texts) == len(reads) if name == "pair" else bool(texts)
-            recipe = f"{head}{row}({','.join(it.recipe for it in reads)})"
-            text = f"{head}\n{''.join(texts)}" if runs else None
+            recipe = f"{head}{outside * runs}{row}({','.join(it.recipe for it in reads)})"
+            text = f"{head}{outside}\n{''.join(texts)}" if runs else None
             lines = [" ".join([name, *row.values()])] * runs
             tasks.append(Task(row, recipe, text, reads, lines, name == "temporary"))
         self.tasks += tasks

@@ -23,6 +23,7 @@ import urllib.request
 import compare_flows
 import compare_lab
 import compare_models
+import compare_observation
 import compare_pipeline
 from measuring import CPUS, cluster, peak_mib, run, run_snakemake
 
@@ -208,6 +209,7 @@ CASES = {
     "many-samples": lambda: one_more_sample(100_000, False),
     "flow": lambda: compare_flows.one_more_lane(1_000, True),
     "large-flow": lambda: compare_flows.one_more_lane(10_000, False),
+    "observation": compare_observation.observation,
     "embedding": compare_models.embedding,
     "batches": compare_models.batches,
     "objects": one_changed_object,

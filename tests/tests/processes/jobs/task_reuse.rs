@@ -107,7 +107,7 @@ fn each_task_is_compared_with_the_version_that_made_it() {
     cluster
         .prints("remuda results j | cut -d, -f1,5,9", "s,reused,result\na,false,new\nb,true,new\n");
     cluster.says(
-        "touch a.txt; submit --name f --each-file '*.txt' -- false || remuda retry f --failed --wait -- cat {file}
+        "touch a.txt; submit --name f --each-file '*.txt' --reuse=rows -- false || remuda retry f --failed --wait -- cat {file}
          submit --name f --each-file '*.txt' --reuse=rows -- cat {file}",
         0,
         "1 of 1 tasks reused",
@@ -212,7 +212,9 @@ fn plain_reuse_brings_back_no_result_from_before_a_fresh_run() {
         let script = "call 1 --reuse; submit -- true; call 2 --reuse; call 3; call 4 --reuse";
         cluster.prints(&format!("{head}; {script}"), "1\n1\n3\n3\n");
     }
-    cluster.says(&format!("{named}; remuda forget call; call 5 --reuse"), 2, "a newer run");
+    // Those are the job that has accepted the fresh run, and that run.
+    let forget = "remuda forget call; remuda forget call";
+    cluster.says(&format!("{named}; {forget}; call 5 --reuse"), 2, "a newer run");
     cluster.prints(&format!("{named}; call 6 --env MORE=1; call 7 --reuse"), "6\n7\n");
     let cancelled = "remuda cancel $(remuda submit --name call --hold -- true) >&2";
     cluster.prints(&format!("{named}; {cancelled}; call 8 --reuse"), "7\n");
