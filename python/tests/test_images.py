@@ -90,6 +90,13 @@ def test_inputs_outputs_and_folders_work_as_without_an_image(site):
     assert site.run("cat copy work/1") == "second\nsecond"
 
 
+def test_reuse_sees_what_a_task_in_an_image_reads_of_the_machine(site):
+    job = "remuda submit --wait --reuse --image name:tools --in-place -- cat seen"
+    first = site.run(f"echo old >seen; {job}")
+    assert site.run(job) == first
+    assert site.run(f"echo new >seen; {job} >&2; remuda logs last") == "new"
+
+
 def test_a_folder_that_has_taken_the_place_of_another_is_seen(site):
     for word in ("old", "new"):
         job = "remuda submit --wait --image name:tools --in-place -- cat word >&2"
