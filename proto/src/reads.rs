@@ -95,6 +95,15 @@ pub struct Stamp {
 }
 
 impl Trace {
+    /// Returns a file that has changed while the task ran.
+    #[must_use]
+    pub fn first_changing(&self) -> Option<&RawPath> {
+        self.reads.iter().find_map(|read| match (&read.subject, &read.state) {
+            (Subject::Path(path), State::Changing) => Some(path),
+            _ => None,
+        })
+    }
+
     pub fn add(&mut self, other: &Trace) {
         self.reads.extend(other.reads.iter().cloned());
         self.written.extend(other.written.iter().cloned());

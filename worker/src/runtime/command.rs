@@ -280,6 +280,13 @@ impl CommandRuntime {
                     ended.end = End::Failed { exit_code: 0, cause: Cause::OutputFailed };
                 }
             } else if ended.end == End::Succeeded {
+                if let Some(path) = trace.first_changing() {
+                    let text = format!(
+                        "{} has changed since the task read it, so the next run repeats the task",
+                        path.display()
+                    );
+                    folder.explain(&write_notice(Code::NotReused, &text));
+                }
                 stage.add_trace(&context.observations, task.spec, trace);
             }
         }

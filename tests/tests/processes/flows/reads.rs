@@ -68,6 +68,16 @@ fn a_script_brings_those_beside_it_and_only_what_a_task_uses_counts() {
 }
 
 #[test]
+fn a_task_whose_file_changes_while_it_runs_is_named_and_not_reused() {
+    prints(
+        r#"echo 1 >$top/ref; mkfifo $top/pipe; step a "cat $top/ref; echo >$top/pipe; cat $top/pipe" 'get = "stdout=out"'
+        { timeout 60 cat $top/pipe >&2; echo 22 >$top/ref; timeout 60 tee $top/pipe </dev/null; } &
+        flow; wait; cat out; grep -c '\[not_reused\]' said; why"#,
+        "1\n1\na: 1 changed (ref)\n",
+    );
+}
+
+#[test]
 fn the_reads_of_a_temporary_step_outlast_its_job() {
     prints(
         r#"echo 1 >$top/ref; step first "cat $top/ref" 'temporary = true'

@@ -214,7 +214,7 @@ fn plain_reuse_brings_back_no_result_from_before_a_fresh_run() {
     }
     // Those are the job that has accepted the fresh run, and that run.
     let forget = "remuda forget call; remuda forget call";
-    cluster.says(&format!("{named}; {forget}; call 5 --reuse"), 2, "a newer run");
+    cluster.says(&format!("{named}; {forget}; call 2 --reuse"), 2, "a newer run");
     cluster.prints(&format!("{named}; call 6 --env MORE=1; call 7 --reuse"), "6\n7\n");
     let cancelled = "remuda cancel $(remuda submit --name call --hold -- true) >&2";
     cluster.prints(&format!("{named}; {cancelled}; call 8 --reuse"), "7\n");
