@@ -212,9 +212,7 @@ fn plain_reuse_brings_back_no_result_from_before_a_fresh_run() {
         let script = "call 1 --reuse; submit -- true; call 2 --reuse; call 3; call 4 --reuse";
         cluster.prints(&format!("{head}; {script}"), "1\n1\n3\n3\n");
     }
-    // Those are the job that has accepted the fresh run, and that run.
-    let forget = "remuda forget call; remuda forget call";
-    cluster.says(&format!("{named}; {forget}; call 2 --reuse"), 2, "a newer run");
+    cluster.says(&format!("{named}; call 5; remuda forget call; call 4 --reuse"), 2, "a newer run");
     cluster.prints(&format!("{named}; call 6 --env MORE=1; call 7 --reuse"), "6\n7\n");
     let cancelled = "remuda cancel $(remuda submit --name call --hold -- true) >&2";
     cluster.prints(&format!("{named}; {cancelled}; call 8 --reuse"), "7\n");
