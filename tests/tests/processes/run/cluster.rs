@@ -215,6 +215,9 @@ fn a_run_waits_for_the_tasks_that_a_killed_one_has_left_in_place() {
 fn a_run_that_sleeps_through_sweeps_sends_its_files_again() {
     let cluster = Cluster::start(&["--masters", "1", "--storage", "1", "--workers", "1"]);
     cluster.allow_warning("they stay until the next round agrees");
+    // The run may stop when an answer has passed its check, and has not left yet. That costs its task an attempt.
+    cluster.allow_warning("a block cannot be read");
+    cluster.allow_warning("the task could not read one of its files");
     super::project::prints(
         &cluster,
         "--cluster $PWD",
