@@ -21,6 +21,7 @@ fn main() -> ExitCode {
         Some(worker::spawn::FOREGROUND_ENTRY) => return worker::spawn::foreground_main(),
         Some(::mount::WATCHDOG) => return ::mount::watchdog_main(),
         Some(proto::description::TRANSFER_ENTRY) => return transfer::task_main(),
+        Some(proto::flow::PLAN_ENTRY) => return remuda::flows::plan_main(),
         Some(proto::reads::INSPECT_ENTRY) => return client::reads::inspect_main(),
         _ => {}
     }

@@ -41,6 +41,7 @@ mod files;
 mod jobs;
 pub mod logic;
 mod notes;
+pub mod planning;
 pub mod reads;
 mod results;
 mod reuse;
@@ -91,6 +92,7 @@ pub use crate::jobs::live::{
     Activities, Attempt, FollowEvent, JobLogs, TaskEnded, TaskFollow, WorkerPlace, Workers,
 };
 pub use crate::jobs::outline::Outline;
+pub use crate::jobs::pages::{Pages, TaskPlans};
 pub use crate::jobs::retry::{Retried, RetryDraft, note_of_earlier_files};
 pub use crate::jobs::submission::{InputFrom, StoredInputs, new_job_id, of_pointer};
 pub use crate::jobs::task_list::{JobTasks, TaskList};
@@ -109,12 +111,9 @@ pub use crate::results::outputs::{
     CutStreams, Outputs, ResultReader, ResultTree, Selection, TaskFiles, content_id, output_length,
 };
 pub use crate::results::sections::{JobSection, Sections};
-pub use crate::results::step_results::{OutputMatch, StepResult};
+pub use crate::results::step_results::{OutputMatch, StepResult, with_padded_numbers};
 pub use crate::reuse::checkpoint_version;
 pub use crate::reuse::is_fresh_run;
+pub use crate::reuse::{CopiedResults, StepJob};
 pub use crate::reuse::{Defect, ResultCheck, Reuse, ReusePlan, ReuseUnit, Series, SeriesEntry};
 pub use crate::reuse::{EarlierCalls, EarlierJobs, ReuseBy, ReusedCalls};
-pub use crate::reuse::{
-    EarlierState, EarlierTask, EarlierTasks, NewTask, PreparedStep, StepDecision, StepJob,
-    StepTask, StepTerms, place_of_task,
-};

@@ -11,7 +11,7 @@ mod inspector;
 mod question;
 mod variables;
 
-pub use self::check::{Judgement, ProjectStates, ReadCheck, trace_in};
+pub use self::check::{Judgement, ProjectStates, ReadCheck};
 pub use self::inspector::{Inspector, look_up};
 pub use self::question::{Patience, inspect_main};
 pub use self::variables::{state_of_variables, variable_for_inspection};

@@ -5,7 +5,7 @@
 //! - `usable` checks their results, and `kept_files` whether those suffice for `--get`.
 //! - `comparison` is pure, and decides for each task. Its outcome is a `plan`.
 //!
-//! For the steps of a flow, `steps` decides and `step_jobs` carries out.
+//! For the steps of a flow, its planner decides and `step_jobs` carries out.
 //! `jobs`, `tasks` and `calls` fetch the facts for a whole job, for its commands and for its calls. They change
 //! nothing in the cluster. `sending` carries a plan out, with `copy` and `old_results`.
 
@@ -22,7 +22,6 @@ mod plan;
 mod search;
 mod sending;
 mod step_jobs;
-mod steps;
 mod tasks;
 mod usable;
 
@@ -32,9 +31,5 @@ pub use self::identity::{Series, checkpoint_version};
 pub use self::plan::{EarlierJobs, ReuseBy, ReusePlan};
 pub use self::search::SeriesEntry;
 pub use self::sending::{Reuse, ReuseUnit};
-pub use self::step_jobs::{PreparedStep, StepJob};
-pub use self::steps::{
-    EarlierState, EarlierTask, EarlierTasks, NewTask, StepDecision, StepTask, StepTerms,
-    place_of_task,
-};
+pub use self::step_jobs::{CopiedResults, StepJob};
 pub use self::usable::{Defect, ResultCheck};

@@ -36,6 +36,20 @@ struct uuid {
     uint64_t lower;
 };
 
+/* What one round adds to a job. */
+struct appended_tasks {
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t task_count;
+    uint64_t kept_page_count;
+    uint64_t page_uuid_upper;
+    uint64_t page_uuid_lower;
+    uint64_t page_length;
+    uint64_t run_count;
+    uint64_t oldest_us;
+    uint8_t closing;
+};
+
 /* One attempt of consecutive tasks that produced output and was then repeated, cancelled or
  * stopped. */
 struct attempt_log {
@@ -193,6 +207,13 @@ struct open_count {
     uint64_t job_count;
     uint64_t task_count;
     uint64_t running_count;
+};
+
+/* A stored file with a part of what the rounds have said about a job. */
+struct page_entry {
+    uint64_t file_uuid_upper;
+    uint64_t file_uuid_lower;
+    uint64_t length;
 };
 
 /* The facts about a job that `job_status` lacks. */
@@ -1710,6 +1731,39 @@ struct register_copied {
     uint64_t ring_version;
 };
 
+/* One round of a planner. It takes effect as a whole, or is refused. The job of a planner has
+ * setting 41. */
+struct task_append {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t session_index;
+    uint64_t round_count;
+    uint64_t stored_round;
+    uint64_t job_count;
+    uint64_t run_count;
+};
+
+/* Requests the pages of a job. Answered by `page_list`. */
+struct page_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t seen_index;
+};
+
+/* Answers `page_query`. The bytes of the pages, one after the other, only ever grow at their
+ * end. */
+struct page_list {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t round_count;
+    uint64_t page_count;
+};
+
 /* One message of the consensus library, from member to member. */
 struct raft_message {
     struct generic_message header;
@@ -2831,6 +2885,9 @@ enum remuda_message_type {
     REMUDA_REGISTER_SEALED = 0x75,
     REMUDA_REGISTER_COPY = 0x76,
     REMUDA_REGISTER_COPIED = 0x77,
+    REMUDA_TASK_APPEND = 0x78,
+    REMUDA_PAGE_QUERY = 0x79,
+    REMUDA_PAGE_LIST = 0x7a,
     REMUDA_RAFT_MESSAGE = 0x80,
     REMUDA_MEMBER_JOIN = 0x81,
     REMUDA_MEMBER_JOINED = 0x82,
@@ -3384,6 +3441,7 @@ enum remuda_offer_state {
 #define REMUDA_LINK_TARGET_BYTES UINT64_C(4095) /* bytes of a symbolic link's target */
 
 static_assert(sizeof(struct generic_message) == 25, "packed");
+static_assert(sizeof(struct appended_tasks) == 73, "packed");
 static_assert(sizeof(struct attempt_log) == 50, "packed");
 static_assert(sizeof(struct attempt_range) == 41, "packed");
 static_assert(sizeof(struct awaited_job) == 33, "packed");
@@ -3402,6 +3460,7 @@ static_assert(sizeof(struct near_range) == 32, "packed");
 static_assert(sizeof(struct offered_block) == 30, "packed");
 static_assert(sizeof(struct older_ring) == 17, "packed");
 static_assert(sizeof(struct open_count) == 24, "packed");
+static_assert(sizeof(struct page_entry) == 24, "packed");
 static_assert(sizeof(struct part_entry) == 91, "packed");
 static_assert(sizeof(struct permit) == 65, "packed");
 static_assert(sizeof(struct register_entry) == 48, "packed");
@@ -3533,6 +3592,9 @@ static_assert(sizeof(struct register_seal) == 77, "packed");
 static_assert(sizeof(struct register_sealed) == 86, "packed");
 static_assert(sizeof(struct register_copy) == 85, "packed");
 static_assert(sizeof(struct register_copied) == 69, "packed");
+static_assert(sizeof(struct task_append) == 113, "packed");
+static_assert(sizeof(struct page_query) == 81, "packed");
+static_assert(sizeof(struct page_list) == 81, "packed");
 static_assert(sizeof(struct raft_message) == 85, "packed");
 static_assert(sizeof(struct member_join) == 93, "packed");
 static_assert(sizeof(struct member_joined) == 81, "packed");

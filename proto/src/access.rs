@@ -300,6 +300,7 @@ pub const VIEWED: &[u8] = &[
     part::PartQuery::TYPE,
     part::DetailQuery::TYPE,
     checkpoint::CheckpointQuery::TYPE,
+    crate::messages::open::PageQuery::TYPE,
     summary::JobSearch::TYPE,
     summary::TaskMapQuery::TYPE,
     summary::FailureQuery::TYPE,

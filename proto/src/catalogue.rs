@@ -38,6 +38,7 @@ use crate::messages::node::{
     RingReply, RingStatus, RingStatusQuery, StorageReport, StorageTold, WorkerStopped,
     WorkersSilent,
 };
+use crate::messages::open::{PageList, PageQuery, TaskAppend};
 use crate::messages::owner::{JobRank, OwnerBytes, OwnerEntry, OwnerQuery, OwnerSet, OwnerShares};
 use crate::messages::part::{
     DetailQuery, JobDetails, JobLabel, JobReuse, JobTrouble, PartList, PartQuery, RetryTasks,
@@ -239,6 +240,10 @@ catalogue! {
     0x75 register_sealed            RegisterSealed           Members  storage  -> storage;
     0x76 register_copy              RegisterCopy             Members  storage  -> storage;
     0x77 register_copied            RegisterCopied           Members  storage  -> storage;
+    // Open jobs.
+    0x78 task_append                TaskAppend               Owner    runner   -> master: Again => Done;
+    0x79 page_query                 PageQuery                Owner    reader   -> master: Read => PageList;
+    0x7a page_list                  PageList                 Owner    master   -> client;
     // Between masters.
     0x80 raft_message               RaftMessage              Admins   master   -> master;
     0x81 member_join                MemberJoin               Members  master   -> master;

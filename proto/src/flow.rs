@@ -1,8 +1,9 @@
-//! What a client tells the workers about a step of a flow, and what its tasks tell their readers. Since format 5.
+//! What the workers learn about a step of a flow, and what its tasks tell their readers.
 //!
 //! See `docs/internals/decisions/tasks/flows.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,9 @@ use crate::tree::ModificationTime;
 /// The input that keeps a step's plan and files from garbage collection. Tasks do not see it.
 pub const KEEPING_INPUT: &str = ".step";
 
+/// The first argument that makes the worker's program plan a flow.
+pub const PLAN_ENTRY: &str = "--plan";
+
 /// The output with a task's [`Report`], unless that is the default one.
 pub const REPORT_OUTPUT: &str = ".step";
 
@@ -24,16 +28,17 @@ pub const INPUTS_FOLDER: &str = "inputs";
 const INDEX_ENDINGS: [&str; 13] =
     ["bai", "csi", "crai", "tbi", "fai", "gzi", "idx", "dict", "amb", "ann", "bwt", "pac", "sa"];
 
+/// What the tasks of a step share. In its file, and then in the job's pages, each task's encoded [`TaskPlan`]
+/// follows as a list of bytes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct StepPlan {
     pub name: String,
     pub rules: StepRules,
-    pub search_path: SearchPath,
-    /// The encoded [`TaskPlan`] of each task. It is empty for one that has an earlier result.
-    pub tasks: Vec<Vec<u8>>,
+    /// The folders of the task's working folder that its `PATH` begins with.
+    pub search_path: Vec<RawPath>,
+    pub project: Arc<ProjectPlan>,
 }
 
-/// What follows a [`StepPlan`] in its file. Since format 6.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ProjectPlan {
     /// The visible paths of the project that the step does not get. A task that misses one fails.
@@ -44,16 +49,6 @@ pub struct ProjectPlan {
     pub program: Option<RawPath>,
 }
 
-/// Makes the `PATH` of a task lead to the project's scripts that it has got.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct SearchPath {
-    /// Folders of the task's working folder.
-    pub added: Vec<Vec<u8>>,
-    /// In format 5: entries of the user's `PATH`, which the tasks of a local run inherit.
-    pub removed: Vec<Vec<u8>>,
-}
-
-/// What the tasks of a step share.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct StepRules {
     pub inputs: Vec<InputRule>,
@@ -63,10 +58,6 @@ pub struct StepRules {
     pub optional_outputs: Vec<String>,
     /// True if a link into the worker's mount is wanted in place of a copy of the inputs.
     pub links_inputs: bool,
-    /// True if reuse compares the times of the inputs even without a makefile among them.
-    pub needs_times: bool,
-    /// True if its job is dropped once its readers are done.
-    pub is_temporary: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -83,51 +74,38 @@ pub enum InputKind {
     List,
     /// Only the outcome of other tasks counts.
     Gate,
-    /// The task takes the file with the number [`TaskPlan::piece`].
-    Piece {
-        most: u32,
-    },
+    /// The file of an earlier task that has made the row.
+    Piece,
     /// A file of the project, which the task sees at the input's name.
     Included,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct TaskPlan {
-    /// Its row, for people.
-    pub title: String,
+    /// The cells of its row with NUL between them, for people. A task with an earlier result has nothing else.
+    pub line: String,
     /// The columns and variables that reach it. See [`list_value`].
     pub values: BTreeMap<String, String>,
-    /// Set if it has the columns of a file that is known only at run time.
-    pub piece: Option<u32>,
     /// The tree from which it begins, unless it has saved one itself.
     pub checkpoint: Option<FileId>,
     /// One list for each [`InputRule`].
-    pub inputs: Vec<Vec<Part<TaskAddress>>>,
+    pub inputs: Vec<Vec<PlannedFile>>,
 }
 
-/// What an input has of one row. `T` names a task.
+/// A file or folder of an input.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Part<T> {
+pub struct PlannedFile {
     /// The folder below [`INPUTS_FOLDER`], which may be empty.
     pub folder: String,
-    /// The task that must have succeeded.
-    pub task: Option<T>,
-    /// True if a failure of that task only skips its row.
-    pub skips_failure: bool,
-    pub content: Content,
+    pub source: FileSource,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Content {
-    Nothing,
+pub enum FileSource {
     /// A file or folder, and then its indexes.
-    Files(Vec<StoredFile>),
-    /// An empty pattern takes all outputs of the task, as a folder.
-    Outputs {
-        pattern: String,
-        values: BTreeMap<String, String>,
-        is_optional: bool,
-    },
+    Stored(Vec<StoredFile>),
+    /// The empty path stands for all files of the task, as a folder.
+    Output { task: TaskAddress, path: Vec<u8> },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -168,20 +146,20 @@ pub fn is_build_file(path: &[u8]) -> bool {
         || [".mk", ".mak", ".make", ".ninja"].iter().any(|end| name.ends_with(end.as_bytes()))
 }
 
-/// What the masters' "done" does not tell.
+/// What the masters' "done" does not tell. Since format 6, the planner knows all but the first and the last field,
+/// and tasks leave those empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub outcome: Outcome,
-    /// The columns that are known only at run time.
+    /// The columns that were known only at run time.
     pub values: BTreeMap<String, String>,
     /// The names of the files that have made its row.
     pub pieces: Vec<String>,
-    /// The skips in this task and in all before it. They outlast the job of a temporary step.
+    /// The skips in this task and in all before it.
     pub skips: BTreeSet<Skip>,
-    /// The first notices of a temporary task and of those before it, each behind its step and row. A lasting
-    /// reader has them as its own.
+    /// The first notices of the temporary tasks before it.
     pub notices: BTreeSet<String>,
-    /// True if it builds on a failure, and so is never reused.
+    /// True if it builds on a failure.
     pub lacks_failed: bool,
     /// The times of its files, for a reader that compares them.
     pub times: TimesByPath,
@@ -194,9 +172,9 @@ pub enum Outcome {
     Skipped {
         reason: String,
     },
-    /// An earlier step has skipped its row.
+    /// In format 5: an earlier step has skipped its row.
     LeftOut,
-    /// An earlier step has made fewer files than it might have.
+    /// In format 5: an earlier step has made fewer files than it might have.
     Unused,
 }
 
@@ -207,23 +185,6 @@ pub struct Skip {
     pub reason: String,
     /// True if the task has run, and a list of its inputs lacks that row.
     pub is_of_list: bool,
-}
-
-impl<T> Part<T> {
-    /// Names its task in another way.
-    pub fn with_task<U>(self, convert: impl FnOnce(T) -> U) -> Part<U> {
-        let Part { folder, task, skips_failure, content } = self;
-        Part { folder, task: task.map(convert), skips_failure, content }
-    }
-}
-
-impl Report {
-    /// Adds the files that have made a task's row to a name for that row.
-    #[must_use]
-    pub fn with_pieces(&self, name: &str, separator: &str) -> String {
-        let parts = [name].into_iter().chain(self.pieces.iter().map(String::as_str));
-        Vec::from_iter(parts.filter(|part| !part.is_empty())).join(separator)
-    }
 }
 
 /// Returns the value of a variable that gives a word for each member. No other value has a NUL.
@@ -269,4 +230,16 @@ pub fn decode_with_tail<T: DeserializeOwned, Tail: DeserializeOwned>(
 ) -> Option<(T, Option<Tail>)> {
     let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
     Some((value, if rest.is_empty() { None } else { Some(decode(rest)?) }))
+}
+
+/// Decodes values that follow each other.
+#[must_use]
+pub fn decode_all<T: DeserializeOwned>(mut bytes: &[u8]) -> Option<Vec<T>> {
+    let mut values = Vec::new();
+    while !bytes.is_empty() {
+        let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
+        values.push(value);
+        bytes = rest;
+    }
+    Some(values)
 }

@@ -47,6 +47,9 @@ pub const INPUTS_PER_JOB: usize = 1024;
 /// The maximum number of jobs that one job may wait for. Their UUIDs must fit into its description.
 pub const AWAITED_JOBS: usize = 128;
 
+/// The maximum number of open jobs of one planner.
+pub const PLANNED_JOBS: usize = 1_000;
+
 /// The maximum number of registers that a job may list for locality. Their addresses are sent with
 /// each dispatch.
 pub const REGISTERS_PER_JOB: usize = 64;

@@ -25,8 +25,6 @@ pub struct Trace {
     pub written: BTreeSet<RawPath>,
     /// What could not be observed, each as the words after "not compared:".
     pub gaps: BTreeSet<String>,
-    /// True if its job will be dropped. Those that read its outputs then have its reads as their own.
-    pub is_passed_on: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -102,12 +100,6 @@ impl Trace {
             (Subject::Path(path), State::Changing) => Some(path),
             _ => None,
         })
-    }
-
-    pub fn add(&mut self, other: &Trace) {
-        self.reads.extend(other.reads.iter().cloned());
-        self.written.extend(other.written.iter().cloned());
-        self.gaps.extend(other.gaps.iter().cloned());
     }
 }
 

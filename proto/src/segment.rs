@@ -137,7 +137,7 @@ item! {
 }
 
 /// An output of a task, to be packed into a segment.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Output {
     /// The kind of output.
     pub kind: OutputKind,
@@ -153,7 +153,7 @@ pub struct Output {
 }
 
 /// The content of an output.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum OutputContent {
     /// Bytes that are packed into the segment; for a symbolic link, its target.
     Packed(Vec<u8>),

@@ -87,20 +87,19 @@ def test_variants(shell, tmp_path):
             (tmp_path / f"{sample} {lane}.fq").write_text("".join(reads))
             sheet.append(f"{sample},{lane},{sample} {lane}.fq")
     (tmp_path / "lanes.csv").write_text("\n".join(sheet))
-    (tmp_path / "pairs.csv").write_text("patient,tumour,normal\np2,T2,N2\np3,thin,N1\np1,T1,N1\n")
     notes = shell("$EXAMPLES/variants/run.sh", "bwa", "samtools", "bcftools").stderr
     assert "merge has skipped sample=thin" in notes
     local = shell(r"""mkdir plain; cd plain; cp ../ref.fa .; bwa index ref.fa
-        for n in 2 1; do
-            for s in T$n N$n; do
-                cat ../$s*.fq | bwa mem -R "@RG\tID:$s\tSM:$s" ref.fa - | samtools sort -o $s.bam
-            done
-            bcftools mpileup -f ref.fa T$n.bam N$n.bam | bcftools call -mv |
-                bcftools query -f '%CHROM:%POS[ %SAMPLE=%GT]\n'
-        done""").stdout
+        for s in T1 N1 T2 N2; do
+            cat ../$s*.fq | bwa mem -R "@RG\tID:$s\tSM:$s" ref.fa - | samtools sort -o $s.bam
+            bcftools mpileup -f ref.fa $s.bam | bcftools call -mv -o $s.bcf; bcftools index $s.bcf
+        done
+        bcftools merge T1.bcf N1.bcf T2.bcf N2.bcf |
+            bcftools query -f '%CHROM:%POS[ %SAMPLE=%GT]\n'
+        """).stdout
     assert local.count("1/1") == 8
     assert (tmp_path / "report.txt").read_text() == local
-    assert sorted(os.listdir(tmp_path / "vcf")) == ["p1.vcf", "p2.vcf"]
+    assert sorted(os.listdir(tmp_path / "vcf")) == ["chr1.vcf", "chr2.vcf"]
 
 
 def test_convert(shell, tmp_path):

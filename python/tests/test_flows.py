@@ -1,8 +1,9 @@
-"""Edits random flows, kills their client and nodes, and compares files and executions with a model.
+"""Edits random flows, kills their client, planner and nodes, and compares files and executions with a model.
 
-The model knows a task by a text of all that has led to it. FLOW_SEEDS asks for more flows.
+The model knows a task by its command, its row and the texts that it reads. FLOW_SEEDS asks for more flows.
 """
 
+import contextlib
 import dataclasses
 import json
 import os
@@ -21,7 +22,7 @@ import remuda
 
 PROGRAM = Path(sys.executable).with_name("remuda")
 SHAPES = ["temporary", "optional", "product", "filter", "pieces", "pair", "group"]
-EDITS = ["lane", "sample", "content", "order", "command", "outside", "outside", "switch", "none"]
+EDITS = "lane sample content order command comment comment outside numbers switch none".split()
 
 
 @dataclasses.dataclass
@@ -46,6 +47,9 @@ class Model:
         self.outside = folder.with_name(f"{folder.name}-outside")
         self.outside.mkdir()
         self.outside_versions = dict(self.versions)
+        # An edit of these leaves the outputs equal.
+        self.comments = dict.fromkeys([*self.versions, "numbers", "split"], 0)
+        self.numbers = ["1", "2"]
         self.is_on = True
         self.lanes = {("a", "1"): "first\n", ("b c", "1"): "bad\n", ("a", "2"): "second\n"}
         self.edit_count = 0
@@ -66,6 +70,10 @@ class Model:
             self.lanes = dict(self.draw.sample(list(self.lanes.items()), len(self.lanes)))
         elif kind == "command":
             self.versions[self.draw.choice(list(self.versions))] += 1
+        elif kind == "comment":
+            self.comments[self.draw.choice(list(self.comments))] += 1
+        elif kind == "numbers":
+            self.numbers = self.draw.sample(["1", self.draw.choice("234")], 2)
         elif kind == "outside":
             self.outside_versions[self.draw.choice(list(self.versions))] += 1
         elif kind == "switch":
@@ -98,10 +106,19 @@ class Model:
 
     def add_text(self, name, columns, code, **keys):
         title = " ".join([name, *(f"{{{it}}}" for it in columns)])
-        keys |= {"name": name, "shell": f"echo {title} >>{self.folder}/log; {code}"}
+        comment = self.comments.get(name)
+        keys |= {"name": name, "shell": f"echo {title} >>{self.folder}/log; {code} # {comment}"}
         self.text += "[[job]]\n" + "".join(
             f"{key} = {json.dumps(it)}\n" for key, it in keys.items()
         )
+
+    def add_task(self, name, row, reads, text, version=""):
+        """`text` is None if the task does not start."""
+        inputs = [(it.row, it.text) for it in reads if it.text is not None]
+        recipe = repr((name, version, self.comments.get(name), row, inputs))
+        lines = [" ".join([name, *row.values()])] * (text is not None)
+        self.tasks.append(Task(row, recipe, text, reads, lines, name == "temporary"))
+        return self.tasks[-1]
 
     def step(self, name, rows, code="cat {input:in}", /, **keys):
         head = f"{name}{self.versions[name]}"
@@ -112,11 +129,8 @@ class Model:
         for row, reads in rows:
             texts = [it.text for it in reads if it.text is not None]
             runs = len(texts) == len(reads) if name == "pair" else bool(texts)
-            recipe = f"{head}{outside * runs}{row}({','.join(it.recipe for it in reads)})"
             text = f"{head}{outside}\n{''.join(texts)}" if runs else None
-            lines = [" ".join([name, *row.values()])] * runs
-            tasks.append(Task(row, recipe, text, reads, lines, name == "temporary"))
-        self.tasks += tasks
+            tasks.append(self.add_task(name, row, reads, text, head + outside))
         return tasks
 
     def add_shape(self, shape, last, before):
@@ -131,8 +145,10 @@ class Model:
             del self.tasks[-len(tasks) :]
             return before
         if shape == "product":
-            rows = [(row | {"n": n}, reads) for row, reads in rows for n in "12"]
-            return self.step(shape, rows, param="n=1..2", **keys)
+            self.add_text("numbers", [], f"printf '%s\\n' {' '.join(self.numbers)}")
+            self.add_task("numbers", {}, [], "", self.numbers)
+            rows = [(row | {"n": n}, reads) for row, reads in rows for n in self.numbers]
+            return self.step(shape, rows, param="n=job:numbers/stdout", **keys)
         if shape == "filter":
             code = "! grep -q bad {input:in} || exit 77; cat {input:in}"
             tasks = self.step(shape, rows, code, skip_on=77, **keys)
@@ -158,32 +174,36 @@ class Model:
     def add_pieces(self, before, keys):
         columns = list(before[0].row)
         self.add_text("split", columns, "split -l 20 -d {input:in} p", output="p*", **keys)
-        self.add_text(
-            "each", [*columns, "part"], "cat {file}", each_file="job:split/p{part}", up_to=12
-        )
+        self.add_text("each", [*columns, "part"], "cat {file}", each_file="job:split/p{part}")
         rows = []
         for old in before:
-            title = " ".join(old.row.values())
-            count = -(-(old.text or "").count("\n") // 20)
-            lines = [f"split {title}"] * bool(count) + [
-                f"each {title} {it:02}" for it in range(count)
-            ]
-            self.tasks.append(Task(old.row, f"split({old.recipe})", old.text, [old], lines))
-            rows.append((old.row, self.tasks[-1:]))
+            self.add_task("split", old.row, [old], old.text)
+            lines = (old.text or "").splitlines(keepends=True)
+            pieces = []
+            for start in range(0, len(lines), 20):
+                text = "".join(lines[start : start + 20])
+                row = old.row | {"part": f"{start // 20:02}"}
+                pieces.append(self.add_task("each", row, [Task(row, "", text)], text))
+            rows.append((old.row, pieces))
         keys = {"rows": "each", "group_by": columns, "input": "in=job:each/stdout"}
         return self.step("pieces", rows, "cat {inputs:in}", **keys)
 
     def predict(self):
-        needed = {it.recipe for it in self.tasks} - self.known
-        remade = set()
-        for _ in self.tasks:
-            for task in self.tasks:
-                if any(it.recipe in needed for it in [task, *task.reads]):
-                    remade |= {it.recipe for it in task.reads if it.is_temporary}
-                    needed |= {task.recipe, *remade}
-        self.known = {it for it in self.known if not any(recipe in it for recipe in remade)}
+        new = [it for it in self.tasks if it.lines and it.recipe not in self.known]
+        remade = [it for task in new for it in task.reads if it.is_temporary]
+        needed = {it.recipe for it in new + remade}
         self.known |= needed
         return sorted(line for it in self.tasks if it.recipe in needed for line in it.lines)
+
+
+def planners_of(process):
+    """Finds them among the descendants of a process."""
+    with contextlib.suppress(OSError):
+        if b"\0--plan\0" in Path(f"/proc/{process}/cmdline").read_bytes():
+            yield process
+        for file in Path(f"/proc/{process}/task").glob("*/children"):
+            for child in file.read_text().split():
+                yield from planners_of(int(child))
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("FLOW_SEEDS", short_or_long(1, 8)))))
@@ -200,16 +220,29 @@ def test_exactly_the_predicted_tasks_run(seed, tmp_path):
         jobs = json.loads(run("jobs", "--json", *flow[2:]))
         return [job["job"] for job in jobs if job["name"].startswith("random.temporary.")]
 
+    def kill_planners(worker):
+        killed = set()
+        with subprocess.Popen([PROGRAM, "wait", "--timeout=200s", *flow], cwd=tmp_path) as waiting:
+            while waiting.poll() is None and len(killed) < 3:
+                for planner in planners_of(worker):
+                    time.sleep(model.draw.random() / 10 * bool(killed))
+                    with contextlib.suppress(ProcessLookupError):
+                        os.kill(planner, signal.SIGKILL)
+                    killed.add(planner)
+                time.sleep(0.01)
+        return killed
+
     model = Model(seed, tmp_path)
     flow = ["--file", "flow.toml", "--cluster", tmp_path / ".remuda"]
     run(
         "dev", "--detach", "--masters=1", "--balancers=1", "--storage=1", "--workers=1", "--slots=4"
     )
     try:
+        kills = set()
         for victim in [
-            None,
+            "planner",
             "client",
-            None,
+            "planner",
             model.draw.choice(["master", "worker", "storage", "balancer"]),
             "client",
             None,
@@ -227,16 +260,20 @@ def test_exactly_the_predicted_tasks_run(seed, tmp_path):
             for node in json.loads(run("dev", "status", "--json")):
                 if node["tier"] == victim:
                     os.kill(node["pid"], signal.SIGKILL)
+                elif (node["tier"], victim) == ("worker", "planner"):
+                    kills |= kill_planners(node["pid"])
             run("wait", *flow)
             run("get", *flow)
             assert (tmp_path / "out/report").read_text() == model.report.text
             lines = (tmp_path / "log").read_text().splitlines()
             # The death of a node may cost attempts.
-            assert sorted(lines if victim in (None, "client") else set(lines)) == model.predict()
+            is_exact = victim in (None, "client", "planner")
+            assert sorted(lines if is_exact else set(lines)) == model.predict()
             # The masters drop jobs only once a minute, and the model needs these gone.
             for job in temporary_jobs():
                 subprocess.run([PROGRAM, "forget", job, *flow[2:]], timeout=200)
             assert not temporary_jobs()
+        assert kills
     finally:
         run("dev", "stop")
 

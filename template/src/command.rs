@@ -1,9 +1,8 @@
 //! Checks the placeholders of a command, and fills them for one task.
 
 use crate::part::Part;
-use crate::placeholders::looks_like_name;
 use crate::shell::{self, Place, Quoting};
-use crate::slot::{Slot, Slots, is_statement};
+use crate::slot::{Slot, Slots};
 
 /// The most bytes of filled arguments. A long value at many places must not use up the memory.
 const FILLED_BYTES: usize = 256 << 20;
@@ -13,14 +12,6 @@ const PROBE: &[u8] = b"a b'/c.d";
 
 /// Gives the values of a name as it is spelled.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<Vec<&'a [u8]>>;
-
-/// The rules by which a job is filled. A stored job keeps those of its submission.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Filling {
-    Current,
-    /// A flow's step of format 5: no parts, escapes or whole scripts, and any value goes into other languages.
-    StepOfFormat5,
-}
 
 /// A mistake in a command, with the advice for it.
 #[derive(Debug, PartialEq, Eq)]
@@ -70,25 +61,20 @@ pub fn unknown(name: &str, known: impl Iterator<Item: AsRef<str>>) -> Mistake {
 ///
 /// # Errors
 /// A message for the user, if a value could run as code.
-pub fn fill_arguments(
-    words: &[Vec<u8>],
-    lookup: Lookup<'_>,
-    filling: Filling,
-) -> Result<Vec<Vec<u8>>, String> {
-    let is_current = filling == Filling::Current;
-    let find = |name: &str| if is_current { values_of(name, lookup) } else { lookup(name) };
+pub fn fill_arguments(words: &[Vec<u8>], lookup: Lookup<'_>) -> Result<Vec<Vec<u8>>, String> {
+    let find = |name: &str| values_of(name, lookup);
     let mut arguments = Vec::new();
     let mut byte_count = 0;
     for (position, word) in words.iter().enumerate().skip(1) {
         let mut filled = vec![Vec::new()];
         let mut end = 0;
         for slot in Slots::of_word(words, position, &|name| find(name).is_some()).all {
-            if is_current && slot.is_escaped() {
+            if slot.is_escaped() {
                 filled.iter_mut().for_each(|start| start.extend(&word[end..slot.range.start - 1]));
                 end = slot.range.start;
             }
             let Some(values) = find(&slot.name) else { continue };
-            let texts = texts_of(&slot, word, &values, filling)?;
+            let texts = texts_of(&slot, word, &values)?;
             byte_count += filled.len() * texts.iter().map(|text| text.len() + 1).sum::<usize>();
             if byte_count > FILLED_BYTES {
                 return Err(
@@ -112,44 +98,18 @@ pub fn fill_arguments(
 }
 
 /// Returns what takes the place of a slot in each copy of its word.
-fn texts_of(
-    slot: &Slot,
-    word: &[u8],
-    values: &[&[u8]],
-    filling: Filling,
-) -> Result<Vec<Vec<u8>>, String> {
+fn texts_of(slot: &Slot, word: &[u8], values: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
     let repeats_word = slot.range.len() == word.len() || slot.name.starts_with("inputs:");
     if repeats_word && slot.place_as_value == Place::default() {
         return Ok(values.iter().map(|value| value.to_vec()).collect());
     }
-    Ok(vec![match filling {
-        Filling::Current => slot.spell(values)?,
-        Filling::StepOfFormat5 => slot.quote(&slot.place_as_value, values)?,
-    }])
-}
-
-/// Returns true if a worker of release 0.5.0 would fill the command of a flow's step differently.
-#[must_use]
-pub fn step_needs_format_6(words: &[Vec<u8>]) -> bool {
-    let is_name = |text: &str| {
-        let is_escaped = words.iter().any(|it| contains(it, format!("\\{{{text}}}").as_bytes()));
-        (looks_like_name(text) && !is_statement(text) || text.contains(':') && !text.contains(' '))
-            && !text.ends_with(['.', '/'])
-            && !is_escaped
-    };
-    let lookup = |name: &str| is_name(name).then(|| vec![PROBE]);
-    let fill = |filling| fill_arguments(words, &lookup, filling);
-    fill(Filling::Current) != fill(Filling::StepOfFormat5)
+    Ok(vec![slot.spell(values)?])
 }
 
 /// Returns a row with this many fields, each of which shows any quoting and any part.
 #[must_use]
 pub fn probe_row(width: usize) -> Vec<u8> {
     vec![PROBE; width].join(&0)
-}
-
-fn contains(text: &[u8], part: &[u8]) -> bool {
-    text.windows(part.len()).any(|window| window == part)
 }
 
 /// Returns a command of `:::` that has no placeholder, with `{}` at its end.
@@ -189,7 +149,7 @@ mod tests {
         command.iter().map(|word| word.as_bytes().to_vec()).collect()
     }
 
-    fn filled(command: &[&str], filling: Filling) -> Option<String> {
+    fn filled(command: &[&str]) -> Option<String> {
         let lookup = |name: &str| {
             let values: &[&str] = match name {
                 "inputs:a" | "" => &["x y", "{a}"],
@@ -200,7 +160,7 @@ mod tests {
             };
             Some(values.iter().map(|value| value.as_bytes()).collect())
         };
-        let arguments = fill_arguments(&words(command), &lookup, filling).ok()?;
+        let arguments = fill_arguments(&words(command), &lookup).ok()?;
         String::from_utf8(arguments.join(&b'|')).ok()
     }
 
@@ -230,26 +190,7 @@ mod tests {
             (&["sh", "-c", "cat <<E\n{f}\nE"], None),
         ];
         for (command, wanted) in table {
-            assert_eq!(filled(command, Filling::Current).as_deref(), *wanted, "{command:?}");
-        }
-    }
-
-    #[test]
-    fn a_stored_step_keeps_its_filling() {
-        let table: &[(&[&str], &str, bool)] = &[
-            (
-                &["sh", "-c", "cat {f}; awk '{print}'"],
-                r"-c|cat 'in/it'\''s.txt'; awk '{print}'",
-                false,
-            ),
-            (&["sh", "-c", "{f}"], r"-c|'in/it'\''s.txt'", true),
-            (&["python3", "-c", "open('{f}')"], "-c|open('in/it's.txt')", true),
-            (&["p", "{f/.}"], "{f/.}", true),
-            (&["p", r"\{word}"], r"\{word}", true),
-        ];
-        for (command, wanted, differs) in table {
-            assert_eq!(filled(command, Filling::StepOfFormat5).as_deref(), Some(*wanted));
-            assert_eq!(step_needs_format_6(&words(command)), *differs, "{command:?}");
+            assert_eq!(filled(command).as_deref(), *wanted, "{command:?}");
         }
     }
 }

@@ -275,7 +275,7 @@ impl Slot {
     }
 }
 
-pub(crate) fn is_statement(name: &str) -> bool {
+fn is_statement(name: &str) -> bool {
     STATEMENTS.split(' ').any(|word| word == name)
 }
 

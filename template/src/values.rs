@@ -2,7 +2,7 @@
 
 use proto::description::Options;
 
-use crate::command::{Filling, fill_arguments, values_of};
+use crate::command::{fill_arguments, values_of};
 
 /// The name of the columns that `{}` stands for.
 const ITEM: &str = "";
@@ -91,7 +91,7 @@ impl PlaceholderValues {
         mut space: usize,
     ) -> Result<Vec<Vec<u8>>, String> {
         if self.quotes_values {
-            return fill_arguments(words, &|name| self.lookup(name), Filling::Current);
+            return fill_arguments(words, &|name| self.lookup(name));
         }
         let mut arguments = Vec::new();
         for word in words.iter().skip(1) {

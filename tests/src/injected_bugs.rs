@@ -88,6 +88,8 @@ mistakes! {
     UnstampedCheckpoint = "unstamped-checkpoint" Folders "nothing of a listed checkpoint",
     /// An attempt in a retry asks for its checkpoint by its position, and not by its origin.
     CheckpointByPosition = "checkpoint-by-position" Folders "invariant 18",
+    /// An attempt of a planner whose round is refused sends the same rows under the next number.
+    StaleRound = "stale-round" Folders "invariant 24",
     /// A balancer gives the second size of memory to tasks whose attempts were lost.
     LossEnlarges = "loss-enlarges" Pipeline "only a task that has exceeded the first size",
     /// The masters take every attempt that exceeds its memory for one of the second size.

@@ -78,6 +78,9 @@ pub(crate) struct JobPlan {
     pub(crate) has_two_sizes: bool,
     /// True if it is held for good, and a client saves checkpoints in place of its tasks.
     pub(crate) has_checkpoints: bool,
+    /// True if it begins without tasks. It is held for good, as is the planner that names it.
+    pub(crate) is_open: bool,
+    pub(crate) planned_job: Option<JobId>,
 }
 
 impl JobPlan {
@@ -113,6 +116,8 @@ impl JobPlan {
             cpus: 1,
             has_two_sizes: false,
             has_checkpoints: false,
+            is_open: false,
+            planned_job: None,
         }
     }
 
@@ -137,7 +142,7 @@ impl JobPlan {
         let description = JobDescription {
             owner: self.owner.to_owned(),
             memory_bytes,
-            is_held: self.has_checkpoints,
+            is_held: self.has_checkpoints || self.is_open || self.planned_job.is_some(),
             retries: self.retries,
             priority: self.priority,
             cpu_milli: self.cpus * 1_000,
@@ -155,6 +160,8 @@ impl JobPlan {
         }
         options.at_most.extend(self.at_most.map(|count| (String::new(), count)));
         options.releases.extend(self.releases);
+        options.first_task_count = self.is_open.then_some(0);
+        options.planned_jobs.extend(self.planned_job);
         options.retry_delay = self.retry_delay;
         if self.is_in_place {
             options.start = Start::InPlace(b"/shared".to_vec());

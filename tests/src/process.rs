@@ -24,6 +24,7 @@ pub(crate) mod member;
 mod merging;
 mod people;
 mod pid_files;
+mod planner;
 mod relay;
 pub(crate) mod reusing;
 mod rings;
@@ -123,8 +124,8 @@ impl Process {
             ProcessSpec::Person { place } => {
                 Process::Tier(Box::new(PersonClient::start(*place, start, requests)))
             }
-            ProcessSpec::FolderClient { has_checkpoints } => {
-                Process::Tier(Box::new(FolderClient::start(*has_checkpoints, start)))
+            ProcessSpec::FolderClient { has_checkpoints, has_planner } => {
+                Process::Tier(Box::new(FolderClient::start(*has_checkpoints, *has_planner, start)))
             }
             ProcessSpec::RelayClient { place, job } => {
                 Process::Tier(Box::new(RelayClient::start(*place, *job, start, requests)))

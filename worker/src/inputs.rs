@@ -429,7 +429,10 @@ fn needs_anything(spec: &JobSpec) -> bool {
         description.runtime,
         Runtime::Command { program: Program::Path(_), .. } | Runtime::Noop(_)
     );
-    !is_program_here || view::has_data(spec) || description.lines.is_some()
+    !is_program_here
+        || view::has_data(spec)
+        || description.lines.is_some()
+        || spec.options.is_step()
 }
 
 impl Shared {

@@ -37,7 +37,7 @@ impl FlowRun {
 
     /// Waits until all steps have ended, in any way.
     pub async fn wait(&self) -> Result<FlowStatus> {
-        for job in self.jobs() {
+        for job in self.0.all_jobs().into_iter().map(Job) {
             if let Err(error) = job.wait().await
                 && error.kind() != ErrorKind::NotFound
             {

@@ -12,16 +12,15 @@ pub(super) fn dot(graph: &Graph) -> String {
         let name = &step.spec.name;
         let (size, style) = match step.table.rows.len() {
             _ if !step.spec.is_on => ("off".to_owned(), "dotted"),
-            _ if step.has_pieces() => ("a task for each piece".to_owned(), "solid"),
+            _ if step.row_count().is_none() => ("rows at run time".to_owned(), "solid"),
             1 => ("1 task".to_owned(), "solid"),
             count => (format!("{count} tasks"), "solid"),
         };
         _ = writeln!(text, "  \"{name}\" [label=\"{name}\\n{size}\", style={style}];");
-        let read = BTreeSet::from_iter(
-            step.step_sources().filter(|it| it.pattern.is_some()).map(|it| it.step),
-        );
-        let all = BTreeSet::from_iter(step.step_sources().map(|source| source.step));
-        for source in all {
+        let of_inputs = step.step_sources().filter(|it| it.pattern.is_some()).map(|it| it.step);
+        let read =
+            BTreeSet::from_iter(of_inputs.chain(step.recipe.expansions().map(|it| it.source)));
+        for source in BTreeSet::from_iter(step.sources()) {
             // A dashed line only orders them.
             let style = if read.contains(&source) { "" } else { " [style=dashed]" };
             _ = writeln!(text, "  \"{}\" -> \"{name}\"{style};", graph.steps[source].spec.name);

@@ -16,9 +16,11 @@ use proto::status::{OutputKind, TaskState};
 use template::placeholders::{Values, fill, fill_pattern, names};
 
 use super::graph::Graph;
-use super::history::{RunStep, RunTask, each_result, find_job};
+use super::history::{RunStep, each_result, find_job};
 use super::project::{Project, place_of_record};
+use super::record::RowRecord;
 use super::run::FlowRun;
+use super::run_record::{RunRecord, StepRecord};
 use super::step::Get;
 use crate::error::{Error, Result};
 use crate::fetch::{Claims, Record, Writer};
@@ -33,7 +35,7 @@ pub(super) struct Fetch<'a> {
     problems: Vec<String>,
     /// A path whose task is sought, and then the row of that task with its output.
     pub(super) sought: Option<Vec<u8>>,
-    pub(super) found: Option<(usize, Output)>,
+    pub(super) found: Option<(RowRecord, Output)>,
 }
 
 /// Returns a path with a task's values, none of which may lead it elsewhere.
@@ -69,14 +71,12 @@ fn clash(path: &[u8]) -> Error {
 pub(super) fn check_paths(graph: &Graph) -> Result<BTreeSet<PathBuf>> {
     let mut taken = BTreeSet::new();
     for step in &graph.steps {
-        for get in step
-            .gets
-            .iter()
-            .filter(|get| names(&get.path).all(|name| !step.late_columns.contains(name)))
+        for get in
+            step.gets.iter().filter(|get| names(&get.path).all(|name| !step.table.is_late(name)))
         {
             for row in 0..step.table.rows.len() {
                 let values = names(&get.path)
-                    .filter_map(|name| Some((name.to_owned(), step.value(row, name)?)))
+                    .filter_map(|name| Some((name.to_owned(), step.table.value(row, name)?)))
                     .collect();
                 let path =
                     path_of(get, &values).map_err(|error| step.spec.keys.locate("get", error))?;
@@ -109,8 +109,11 @@ impl FlowRun {
         let Project { folder, flow, .. } = &self.project;
         let client = &self.cluster.with_umask();
         let mut fetch = Fetch::new(client);
-        for step in self.run.steps.iter().filter(|step| !step.gets.is_empty()) {
-            fetch.add_step(step)?;
+        for step in
+            RunRecord::read(client, self.run.steps.iter().filter(|step| !step.gets.is_empty()))?
+                .steps
+        {
+            fetch.add_step(&step)?;
         }
         let place = place_of_record(folder, flow);
         let mut writer = Writer::new(client, folder, Record::read(&place), overwrites);
@@ -136,7 +139,7 @@ impl FlowRun {
         }
         let stale = Vec::from_iter(writer.stale_files().map(|path| path.display().to_string()));
         // The steps that `--until` has left out still have their results.
-        if !stale.is_empty() && self.run.left_out.is_none() {
+        if !stale.is_empty() && self.run.tail.left_out.is_none() {
             notes.push(
                 Code::StaleFiles,
                 [format!(
@@ -162,9 +165,16 @@ impl<'a> Fetch<'a> {
         }
     }
 
-    pub(super) fn add_step(&mut self, step: &RunStep) -> Result<()> {
+    pub(super) fn add_step(&mut self, record: &StepRecord) -> Result<()> {
         let client = self.client;
-        let tasks = step.read_tasks(client)?;
+        let step = &record.step;
+        if !record.is_closed
+            && let Some((planner, _)) = record.details.planner
+            && find_job(client, planner)?.is_none()
+        {
+            self.problems
+                .push(format!("the planner that knows the rows of {} was forgotten", step.name));
+        }
         for job in &step.jobs {
             let Some(whole) = find_job(client, *job)? else {
                 self.problems
@@ -173,13 +183,11 @@ impl<'a> Fetch<'a> {
             };
             let done =
                 RangeSet::from_iter(client.tasks_in(&whole, &|run| run.state == TaskState::Done)?);
-            let mut unread =
-                BTreeMap::from_iter(tasks.iter().enumerate().filter_map(|(row, task)| {
-                    let address = task
-                        .address
-                        .filter(|address| address.job == *job && done.contains(address.task))?;
-                    Some((address.task, (row, task)))
-                }));
+            let mut unread = BTreeMap::from_iter(record.rows().filter_map(|row| {
+                let address =
+                    row.address().filter(|it| it.job == *job && done.contains(it.task))?;
+                Some((address.task, row))
+            }));
             each_result(client, &whole, |number, result| match unread.remove(&number) {
                 Some(task) => self.add_task(step, task, &result),
                 None => Ok(()),
@@ -191,20 +199,14 @@ impl<'a> Fetch<'a> {
         Ok(())
     }
 
-    fn add_task(
-        &mut self,
-        step: &RunStep,
-        (row, task): (usize, &RunTask),
-        result: &StepResult,
-    ) -> Result<()> {
+    fn add_task(&mut self, step: &RunStep, row: &RowRecord, result: &StepResult) -> Result<()> {
         if result.report.outcome != Outcome::Ran {
             return Ok(());
         }
-        let mut values = result.report.values.clone();
-        values.extend(task.values.clone());
+        let values = &row.values;
         for get in &step.gets {
-            let pattern = fill_pattern(&get.pattern, &values);
-            let path = path_of(get, &values)?;
+            let pattern = fill_pattern(&get.pattern, values);
+            let path = path_of(get, values)?;
             let is_folder = get.path.ends_with('/');
             let mut matches = result.matches(&pattern);
             matches.retain(|found| !found.outputs.is_empty());
@@ -225,7 +227,7 @@ impl<'a> Fetch<'a> {
                     if self.sought.as_ref().is_some_and(|sought| {
                         Path::new(OsStr::from_bytes(&path)).starts_with(OsStr::from_bytes(sought))
                     }) {
-                        self.found.get_or_insert((row, output.clone()));
+                        self.found.get_or_insert_with(|| (row.clone(), output.clone()));
                     }
                     let leads_out = output.name[start.len()..]
                         .split(|byte| *byte == b'/')

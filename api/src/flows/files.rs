@@ -10,6 +10,7 @@ use client::{Client, Code, RowFile};
 use node::text::first_few;
 use proto::flow::{StoredFile, index_paths};
 use proto::name::Pointer;
+use serde::{Deserialize, Serialize};
 
 use super::step::Step;
 use super::times;
@@ -24,11 +25,14 @@ use crate::submission::{Cell, check_local, existing, stored, stored_cell};
 #[derive(Debug, Default)]
 pub(super) struct NamedFiles {
     cells: BTreeMap<String, Vec<Cell>>,
+    /// The optional ones that do not exist.
+    absent: BTreeSet<String>,
     /// The names in each folder. Asking for each possible index is slow on a network.
     listings: BTreeMap<PathBuf, BTreeSet<OsString>>,
 }
 
 /// The same in storage.
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct StoredFiles {
     /// They have their times, if any task of the flow needs those.
     pub(super) by_text: BTreeMap<String, Vec<StoredFile>>,
@@ -65,6 +69,7 @@ impl NamedFiles {
                     .symlink_metadata()
                     .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
             {
+                self.absent.insert(text.to_owned());
                 return Ok(());
             }
             check_local(&path, "a relative path starts at the folder of the flow")?;
@@ -160,6 +165,7 @@ impl NamedFiles {
             .cells
             .iter()
             .map(|(text, cells)| (text.clone(), all.by_ref().take(cells.len()).collect()))
+            .chain(self.absent.iter().map(|text| (text.clone(), Vec::new())))
             .collect();
         Ok(StoredFiles { by_text, build_files })
     }

@@ -5,32 +5,27 @@ use std::path::Path;
 use std::sync::Arc;
 
 use client::Notes;
-use proto::flow::{InputKind, InputRule, SearchPath};
+use proto::flow::{InputKind, InputRule};
 use template::placeholders::names;
 use template::{Part, Slot};
 
 use super::file::FlowSpec;
 use super::included::Scripts;
+use super::late_columns::{self, LateColumns};
 use super::project::place_of_record;
+use super::recipe::{Expansion, Fate, Form, Parameter, REPETITION};
 use super::rows;
 use super::spec::{Keys, StepSpec, tidy};
-use super::step::{Get, InputSource, Step, StepInput, StepSource, may_overlap};
-use super::table::{Column, Condition, Join, Role, Table, Wanted};
+use super::step::{
+    Get, InputSource, RESOURCES, ROWS_INPUT, Step, StepInput, StepSource, may_overlap,
+};
+use super::table::{Cells, Choices, Column, Condition, Join, Known, Role, Table, Wanted};
 use super::variables::Variable;
 use super::words;
 use crate::error::{Error, Result};
 use crate::fetch::Record;
 use crate::local::home::with_home;
 use crate::rows::FILE_INPUT;
-
-/// The default of `up-to`.
-const PIECES: u32 = 1_000;
-
-/// The name of the input through which a step learns which rows its parent has skipped. No user's has a blank.
-pub(super) const ROWS_INPUT: &str = "the rows";
-
-/// The placeholders for an attempt's limits.
-pub(super) const RESOURCES: [&str; 2] = ["cpus", "mem"];
 
 #[derive(Debug)]
 pub(super) struct Graph {
@@ -72,8 +67,16 @@ impl Graph {
         let scripts = Scripts::of(&folder, &fetched);
         let mut graph =
             Graph { flow, steps: Vec::new(), notes: Notes::default(), fetched: fetched.clone() };
-        for spec in specs {
-            let mut step = graph.with_rows(spec)?;
+        let late_columns = |position: usize| {
+            let table = specs[position].keys.list("table")?;
+            if table.iter().any(|text| text.starts_with("job:")) {
+                return late_columns::of(&specs, position);
+            }
+            Ok(LateColumns::default())
+        };
+        let late_columns = (0..specs.len()).map(late_columns).collect::<Result<Vec<_>>>()?;
+        for (spec, late_columns) in specs.into_iter().zip(late_columns) {
+            let mut step = graph.with_rows(spec, late_columns)?;
             graph.add_inputs(&mut step)?;
             if step.spec.is_on {
                 scripts.add_to(&mut step)?;
@@ -91,7 +94,7 @@ impl Graph {
             let inherits = step
                 .step_sources()
                 .any(|source| source.may_lack || graph.steps[source.step].may_skip);
-            step.may_skip = skips_itself || inherits || !step.late_columns.is_empty();
+            step.may_skip = skips_itself || inherits || step.has_late_rows;
             graph.steps.push(step);
         }
         Ok(graph)
@@ -113,15 +116,15 @@ impl Graph {
     }
 
     /// Returns the steps that one reads or waits for. One that is off stands for those that it needs.
-    pub(super) fn needs(&self, step: &Step) -> impl Iterator<Item = &Step> {
+    pub(super) fn needs(&self, step: &Step) -> impl Iterator<Item = usize> {
         let mut found = BTreeSet::new();
-        let mut open = Vec::from_iter(step.step_sources());
+        let mut open = Vec::from_iter(step.sources());
         while let Some(source) = open.pop() {
-            if found.insert(source.step) && !self.steps[source.step].spec.is_on {
-                open.extend(self.steps[source.step].step_sources());
+            if found.insert(source) && !self.steps[source].spec.is_on {
+                open.extend(self.steps[source].sources());
             }
         }
-        found.into_iter().map(|position| &self.steps[position]).filter(|step| step.spec.is_on)
+        found.into_iter().filter(|position| self.steps[*position].spec.is_on)
     }
 
     /// Leaves out the steps that none of these needs.
@@ -131,18 +134,17 @@ impl Graph {
         self.steps.iter_mut().for_each(|step| step.is_wanted = names.is_empty());
         while let Some(position) = open.pop() {
             if !std::mem::replace(&mut self.steps[position].is_wanted, true) {
-                open.extend(self.steps[position].step_sources().map(|source| source.step));
+                let step = &self.steps[position];
+                open.extend(
+                    step.sources().chain(step.parent.filter(|it| self.steps[*it].has_late_rows)),
+                );
             }
         }
         Ok(())
     }
 
-    /// Finds the step that a `reader` names: first in its own file, and then in those that import that.
     fn find(&self, name: &str, reader: &StepSpec) -> Result<usize> {
-        let with_prefix = |prefix: &String| {
-            self.steps.iter().position(|step| step.spec.name.strip_prefix(prefix) == Some(name))
-        };
-        reader.prefixes.iter().find_map(with_prefix).ok_or_else(|| {
+        reader.find(name, &Vec::from_iter(self.steps.iter().map(|step| &*step.spec))).ok_or_else(|| {
             let known = Vec::from_iter(self.steps.iter().map(|step| &step.spec.name));
             Error::invalid(format!("no step above has the name {name:?}")).with_hint(format!(
                 "they are {known:?}; for a job outside the flow, run `remuda put job:JOB NAME`, and write name:NAME"
@@ -150,7 +152,7 @@ impl Graph {
         })
     }
 
-    fn with_rows(&mut self, spec: StepSpec) -> Result<Step> {
+    fn with_rows(&mut self, spec: StepSpec, late_columns: LateColumns) -> Result<Step> {
         let mut used = BTreeSet::from_iter(
             spec.all_outputs().flat_map(|pattern| names(pattern)).map(String::from),
         );
@@ -160,24 +162,7 @@ impl Graph {
             used.extend(readings.map(|(whole, _)| whole.to_owned()));
             used.insert(name);
         }
-        let table = Arc::new(Table::single());
-        let mut step = Step {
-            spec,
-            base: table.clone(),
-            table,
-            parent: None,
-            selected: None,
-            groups: None,
-            late_columns: BTreeSet::new(),
-            inputs: Vec::new(),
-            used,
-            gets: Vec::new(),
-            may_skip: false,
-            needs_times: false,
-            search_path: SearchPath::default(),
-            program: None,
-            is_wanted: true,
-        };
+        let mut step = Step::new(spec, used);
         let sources = Vec::from_iter(
             ["table", "each-line", "each-file", "rows"]
                 .into_iter()
@@ -194,113 +179,168 @@ impl Graph {
         if texts.len() != 1 && key != "after-each" && (texts.is_empty() || key != "each-file") {
             return Err(step.spec.keys.wrong(key, format!("{key} takes one text")));
         }
+        let spec = step.spec.clone();
+        let keys = &spec.keys;
         if !texts.is_empty() {
-            self.set_base(&mut step, key, &texts)
-                .map_err(|error| step.spec.keys.locate(key, error))?;
+            self.set_base(&mut step, key, &texts, late_columns)
+                .map_err(|it| keys.locate(key, it))?;
         }
-        step.table = step.base.clone();
-        let keys = &step.spec.keys;
-        if keys.has("where") || keys.has("where-not") {
-            let matches = |key| {
-                let choices = keys.choices(key)?;
-                if let Some((name, _)) =
-                    choices.iter().find(|(name, _)| step.late_columns.contains(name))
-                {
-                    return Err(keys
-                        .wrong(key, format!("{name} is known only at run time"))
-                        .with_hint("use skip-on"));
-                }
-                step.base.matches(&choices).map_err(|error| keys.locate(key, error))
-            };
-            let wanted = matches("where")?;
-            let unwanted = matches("where-not")?;
-            let stays = |row: &usize| wanted[*row] && !(keys.has("where-not") && unwanted[*row]);
-            let selected = Vec::from_iter((0..wanted.len()).filter(stays));
-            step.table = step.base.with_only(&selected).into();
-            step.selected = Some(selected);
-        }
+        step.take_base(&self.steps, &mut not_yet)?;
+        step.recipe.wanted = choices(&step, "where")?;
+        step.recipe.unwanted = choices(&step, "where-not")?;
+        step.select();
         if keys.has("group-by") {
-            let (table, mut groups) = step
-                .table
-                .grouped(&keys.list("group-by")?)
-                .map_err(|error| keys.locate("group-by", error))?;
-            if let Some(selected) = &step.selected {
-                groups.iter_mut().flatten().for_each(|member| *member = selected[*member]);
-            }
-            step.table = table.into();
-            step.groups = Some(groups);
-            step.late_columns.clear();
+            let located = |error| keys.locate("group-by", error);
+            step.recipe.grouping =
+                Some(step.table.grouping(&keys.list("group-by")?).map_err(located)?);
+            step.group().map_err(located)?;
         }
         for text in keys.list("param")? {
-            step.table = rows::with_parameter(&step.table, &text)
-                .map_err(|error| keys.locate("param", error))?
-                .into();
+            let located = |error| keys.locate("param", error);
+            let parameter = self.parameter(&step, &text).map_err(located)?;
+            step.multiply(&parameter, &mut not_yet).map_err(located)?;
+            step.recipe.parameters.push(parameter);
         }
+        step.has_late_rows = step.recipe.expansions().next().is_some()
+            || step.parent.is_some_and(|parent| self.steps[parent].has_late_rows);
         Ok(step)
     }
 
-    fn set_base(&mut self, step: &mut Step, key: &str, texts: &[String]) -> Result<()> {
+    fn set_base(
+        &mut self,
+        step: &mut Step,
+        key: &str,
+        texts: &[String],
+        late: LateColumns,
+    ) -> Result<()> {
         let path = self.flow.folder.join(with_home(texts[0].as_bytes()));
-        let of_job = texts[0].strip_prefix("job:");
-        step.base = match (key, of_job) {
-            ("table", None) => rows::of_sheet(&path, &sheet_columns(step)?)?.into(),
-            ("each-line", None) => rows::of_lines(&path, &mut self.notes)?.into(),
-            ("each-file", None) => rows::of_files(&self.flow.folder, texts)?.into(),
-            ("table" | "each-line", Some(_)) => {
-                return Err(Error::invalid(format!("{key} takes a local file")).with_hint(
-                    "let that step write a file for each row, and take those with each-file",
-                ));
-            }
-            ("each-file", Some(text)) => {
+        let given = match (key, texts[0].strip_prefix("job:")) {
+            ("table", None) => rows::of_sheet(&path, &sheet_columns(step)?)?,
+            ("each-line", None) => rows::of_lines(&path, &mut self.notes)?,
+            ("each-file", None) => rows::of_files(&self.flow.folder, texts)?,
+            ("table" | "each-line" | "each-file", Some(text)) => {
                 let reference = Reference::parse(text)?;
-                if texts.len() > 1
-                    || reference.columns.is_some()
-                    || reference.pattern.is_empty()
-                    || step.spec.keys.has("group-by")
+                if texts.len() > 1 || reference.columns.is_some() || step.spec.keys.has("group-by")
                 {
-                    return Err(Error::invalid(
-                        "each-file takes one job:STEP/PATTERN, without brackets or group-by",
-                    ));
+                    return Err(Error::invalid(format!(
+                        "{key} takes one job:STEP/PATTERN, without brackets or group-by"
+                    ))
+                    .with_hint("a later step can take these rows, and group them"));
                 }
-                let parent = self.adopt(step, reference.step)?;
-                let of_piece =
-                    ["stem", "name"].into_iter().filter(|name| !self.is_users_column(parent, name));
-                let new = names(&reference.pattern)
-                    .filter(|name| !parent.has_column(name))
-                    .chain(of_piece);
-                step.late_columns.extend(new.map(String::from));
-                let column = Column {
-                    name: format!("piece of {}", step.spec.name),
-                    origin: String::new(),
-                    role: Role::Piece,
-                };
-                let numbers = (0..step.spec.keys.count("up-to")?.unwrap_or(PIECES))
-                    .map(|number| number.to_string().into());
-                parent
-                    .table
-                    .times(column, numbers)
-                    .map_err(|error| error.with_hint("lower up-to"))?
-                    .into()
+                let parent = self.find(reference.step, &step.spec)?;
+                step.parent = Some(parent);
+                step.recipe.expansion =
+                    Some(self.base_expansion(step, key, parent, &reference, late)?);
+                return Ok(());
             }
-            _ => self.adopt(step, of_job.unwrap_or(&texts[0]))?.table.clone(),
+            (_, of_job) => {
+                step.parent = Some(self.find(of_job.unwrap_or(&texts[0]), &step.spec)?);
+                return Ok(());
+            }
         };
+        step.recipe.given = Some(given.into());
         Ok(())
+    }
+
+    fn base_expansion(
+        &self,
+        step: &Step,
+        key: &str,
+        source: usize,
+        reference: &Reference<'_>,
+        late: LateColumns,
+    ) -> Result<Expansion> {
+        let parent = &self.steps[source];
+        let origin = format!("job:{}/{}", parent.spec.name, reference.pattern);
+        let column = |name: &str, role, known| Column {
+            name: name.into(),
+            origin: origin.clone(),
+            role,
+            known,
+        };
+        let of_line = |name: &str| column(name, Role::Key, Known::FromLine);
+        let (form, columns) = match key {
+            "each-file" => {
+                let captured = names(&reference.pattern).filter(|name| !parent.has_column(name));
+                let of_path =
+                    ["stem", "name"].into_iter().filter(|it| !self.is_users_column(parent, it));
+                let mut columns =
+                    vec![column(&format!("piece of {origin}"), Role::Piece, Known::FromPiece)];
+                for name in captured.chain(of_path) {
+                    if columns.iter().all(|other| other.name != name) {
+                        columns.push(column(name, Role::Key, Known::FromPiece));
+                    }
+                }
+                (Form::Pieces { most: step.spec.keys.count("up-to")? }, columns)
+            }
+            "each-line" => {
+                parent.table.refuse_namesake("line")?;
+                (Form::List, vec![of_line("line")])
+            }
+            _ => {
+                let named =
+                    late.named.iter().map(String::as_str).filter(|name| !parent.has_column(name));
+                let columns = named.chain([REPETITION]).map(of_line).collect();
+                let doubtful = late.doubtful.into_iter().filter(|name| !parent.has_column(name));
+                (Form::Sheet { doubtful: doubtful.collect() }, columns)
+            }
+        };
+        self.expansion(step, (source, &reference.pattern), form, columns)
+    }
+
+    fn parameter(&self, step: &Step, text: &str) -> Result<Parameter> {
+        let Some((name, reference)) =
+            text.split_once("=job:").filter(|(name, _)| !name.contains('='))
+        else {
+            return rows::parameter(text, &step.table);
+        };
+        // This checks the name.
+        let Parameter::Values(column, _) = rows::parameter(&format!("{name}=any"), &step.table)?
+        else {
+            unreachable!("it has a value");
+        };
+        let reference = Reference::parse(reference)?;
+        let source = self.step_source(step, &reference, None)?;
+        let columns = vec![Column { known: Known::FromLine, ..column }];
+        let expansion =
+            self.expansion(step, (source.step, &reference.pattern), Form::List, columns)?;
+        Ok(Parameter::Lines(Expansion { join: Some(source.join), ..expansion }))
+    }
+
+    fn expansion(
+        &self,
+        step: &Step,
+        (source, pattern): (usize, &str),
+        form: Form,
+        columns: Vec<Column>,
+    ) -> Result<Expansion> {
+        let other = &self.steps[source];
+        let name = &other.spec.name;
+        if pattern.is_empty() {
+            return Err(Error::invalid(format!("job:{name} names no file"))
+                .with_hint(format!("write job:{name}/PATTERN, or job:{name}/stdout")));
+        } else if step.spec.is_on && !other.spec.is_on {
+            return Err(Error::invalid(format!("{name} is off, and so gives no rows at run time"))
+                .with_hint("give this step the same when"));
+        } else if other.spec.is_temporary && !matches!(form, Form::Pieces { .. }) {
+            return Err(Error::invalid(format!(
+                "{name} is temporary, and each run needs its rows"
+            ))
+            .with_hint("let a step that is not temporary write them"));
+        }
+        other.check_may_make(pattern)?;
+        let may_lack = other.may_lack(pattern);
+        Ok(Expansion { source, join: None, pattern: pattern.to_owned(), form, columns, may_lack })
     }
 
     /// Returns false for a column that the step lacks, or that only `each-file` has added by itself.
     fn is_users_column(&self, step: &Step, name: &str) -> bool {
-        let Some(position) = step.table.position(name) else { return false };
-        let origin = &step.table.columns[position].origin;
+        let Some((position, _)) = step.table.find(name) else { return false };
+        let Column { origin, known, .. } = &step.table.columns[position];
         let lineage = std::iter::successors(Some(step), |step| Some(&self.steps[step.parent?]));
         let has_files = lineage.last().is_some_and(|first| first.spec.keys.has("each-file"));
-        !has_files || origin.is_empty() || names(origin).any(|captured| captured == name)
-    }
-
-    fn adopt(&self, step: &mut Step, parent: &str) -> Result<&Step> {
-        let position = self.find(parent, &step.spec)?;
-        step.parent = Some(position);
-        step.late_columns.clone_from(&self.steps[position].late_columns);
-        Ok(&self.steps[position])
+        let is_of_files = *known == Known::FromPiece || has_files && *known == Known::AtSubmission;
+        !is_of_files || origin.is_empty() || names(origin).any(|captured| captured == name)
     }
 
     fn add_inputs(&self, step: &mut Step) -> Result<()> {
@@ -316,14 +356,9 @@ impl Graph {
             Ok(())
         };
         match (keys.list("each-file")?.first(), step.parent.map(|parent| &self.steps[parent])) {
-            (Some(text), Some(_)) => add(
-                "each-file",
-                FILE_INPUT,
-                text,
-                Some(InputKind::Piece { most: keys.count("up-to")?.unwrap_or(PIECES) }),
-            )?,
+            (Some(text), Some(_)) => add("each-file", FILE_INPUT, text, Some(InputKind::Piece))?,
             (Some(_), None) => add("each-file", FILE_INPUT, "{path}", None)?,
-            (None, Some(parent)) if parent.may_skip => add(
+            (None, Some(parent)) if parent.may_skip && step.recipe.expansion.is_none() => add(
                 "rows",
                 ROWS_INPUT,
                 &format!("job:{}", parent_as_written(keys)?),
@@ -357,7 +392,7 @@ impl Graph {
     fn input(
         &self,
         step: &Step,
-        key: &'static str,
+        key: &str,
         name: &str,
         text: &str,
         kind: Option<InputKind>,
@@ -390,7 +425,9 @@ impl Graph {
                 for name in names(text).filter(|name| step.base.position(name).is_none()) {
                     step.table.check(name)?;
                 }
-                if let Some(name) = names(text).find(|name| step.late_columns.contains(*name)) {
+                if let Some(name) =
+                    names(text).find(|name| step.table.is_late(name) || step.base.is_late(name))
+                {
                     return Err(Error::invalid(format!(
                         "{{{name}}} is known only at run time, so it cannot name an upload"
                     )));
@@ -403,7 +440,7 @@ impl Graph {
         let kind = kind.unwrap_or(if is_list { InputKind::List } else { InputKind::Single });
         Ok(StepInput {
             rule: InputRule { name: name.to_owned(), kind, is_optional: key == "optional-input" },
-            key,
+            key: key.to_owned(),
             source,
         })
     }
@@ -426,7 +463,10 @@ impl Graph {
             None => step.table.shared_with(&other.table),
         };
         // Equal parameters alone do not say how two sheets belong together.
-        let of_sheet = |table: &Table, column: usize| !table.columns[column].origin.is_empty();
+        let of_sheet = |table: &Table, column: usize| {
+            !table.columns[column].origin.is_empty()
+                && table.columns[column].known != Known::FromPiece
+        };
         let has_sheet =
             |table: &Table| table.positions(Role::Key).any(|column| of_sheet(table, column));
         let is_related =
@@ -509,11 +549,25 @@ impl Graph {
                     "{name} fetches into {path}, so this step would get the files of the run before"
                 );
                 let hint = format!("read them as job:{name}/PATTERN, and fetch them elsewhere");
-                return Err(step.spec.keys.wrong(input.key, text).with_hint(hint));
+                return Err(step.spec.keys.wrong(&input.key, text).with_hint(hint));
             }
         }
         Ok(())
     }
+}
+
+/// At submission, no task has given rows.
+fn not_yet(expansion: &Expansion, _: &Table, _: usize) -> Result<Cells, Fate> {
+    Err(Fate::Waits(expansion.source))
+}
+
+fn choices(step: &Step, key: &str) -> Result<Option<Choices>> {
+    let keys = &step.spec.keys;
+    let with_column = |(name, values): (String, _)| {
+        Ok((step.base.require(&name).map_err(|error| keys.locate(key, error))?, values))
+    };
+    let choices = keys.choices(key)?.into_iter().map(with_column).collect::<Result<_>>()?;
+    Ok(keys.has(key).then_some(choices))
 }
 
 fn check_placeholders(step: &Step) -> Result<()> {

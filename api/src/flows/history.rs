@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::logic::jobs::Change;
-use client::{Client, StepResult, WholeJob};
+use client::{Client, ClientError, StepResult, WholeJob};
 use node::logic::ranges::{gaps, joined};
 use proto::flow::{self, TaskAddress};
 use proto::ids::{FileId, JobId};
+use proto::status::JobState;
 use proto::tree::{Entry, Folder, Node};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use template::placeholders::Values;
 
 use super::parts::Headers;
 use super::step::Get;
@@ -47,9 +47,19 @@ pub(super) struct KnownJob {
 pub(super) struct Run {
     pub(super) number: u64,
     pub(super) steps: Vec<RunStep>,
-    /// The steps that `--until` has left out, as the run before had them. Since format 6, behind the [`History`].
     #[serde(skip)]
+    pub(super) tail: RunTail,
+}
+
+/// What a run has since format 6. It is stored behind the [`History`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct RunTail {
+    /// A run has none if its first round has decided all rows.
+    pub(super) planner: Option<JobId>,
+    /// The steps that `--until` has left out, as the run before had them.
     pub(super) left_out: Option<Vec<RunStep>>,
+    /// The planners that have the records of those.
+    pub(super) earlier_planners: Vec<JobId>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -62,55 +72,21 @@ pub(super) struct RunStep {
     pub(super) is_fresh: bool,
     pub(super) may_skip: bool,
     pub(super) skip_codes: Vec<i32>,
-    pub(super) has_pieces: bool,
+    pub(super) has_late_rows: bool,
     pub(super) gets: Vec<Get>,
-    /// The file of its [`RunTask`]s.
+    /// The file of its rows; see `run_record.rs`.
     pub(super) tasks: FileId,
     pub(super) tasks_length: u64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct RunTask {
-    pub(super) key: u128,
-    pub(super) token: u128,
-    /// `None` if its temporary outputs were not needed.
-    pub(super) address: Option<TaskAddress>,
-    pub(super) title: String,
-    /// The columns that `get` uses.
-    pub(super) values: Values,
-    /// The tree from which it has begun. Few tasks have one.
-    pub(super) checkpoint: Option<Box<FileId>>,
-}
-
-/// What follows the [`RunTask`]s of a step in their file. Since format 6.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct StepDetails {
-    /// As the file has it.
-    pub(super) command: String,
-    /// The steps that it reads or waits for.
-    pub(super) needs: Vec<String>,
-    /// See [`client::StepTerms`].
-    pub(super) step_key: u128,
-    pub(super) included: u128,
-    pub(super) tasks: Vec<TaskDetails>,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct TaskDetails {
-    pub(super) row_key: u128,
-    /// If the step fetches files: the values in its command, and what its inputs are, for people.
-    pub(super) values: Values,
-    pub(super) inputs: Vec<String>,
-}
-
-fn read<T: DeserializeOwned, Tail: DeserializeOwned>(
+pub(super) fn read<T: DeserializeOwned, Tail: DeserializeOwned>(
     client: &Client,
     file: FileId,
 ) -> Result<(T, Option<Tail>)> {
     flow::decode_with_tail(&client.get_bytes(file)?).ok_or_else(unreadable)
 }
 
-fn unreadable() -> Error {
+pub(super) fn unreadable() -> Error {
     Error::failed("the record of the flow's runs has an unknown format")
 }
 
@@ -146,11 +122,15 @@ impl Run {
 
     /// Also has the steps that it has left out.
     pub(super) fn all_steps(&self) -> impl Iterator<Item = &RunStep> {
-        self.steps.iter().chain(self.left_out.iter().flatten())
+        self.steps.iter().chain(self.tail.left_out.iter().flatten())
     }
 
     fn all_jobs(&self) -> impl Iterator<Item = JobId> {
-        self.all_steps().flat_map(|step| step.jobs.iter().copied())
+        self.all_steps().flat_map(|step| step.jobs.iter().copied()).chain(self.planners())
+    }
+
+    pub(super) fn planners(&self) -> impl Iterator<Item = JobId> {
+        self.tail.planner.into_iter().chain(self.tail.earlier_planners.iter().copied())
     }
 
     /// Returns true if each step has done some task. A run that a typo has broken must not push out good ones.
@@ -158,25 +138,12 @@ impl Run {
         for step in self.steps.iter().filter(|step| !step.is_temporary && !step.jobs.is_empty()) {
             let jobs =
                 step.jobs.iter().map(|job| find_job(client, *job)).collect::<Result<Vec<_>>>()?;
-            if jobs.iter().flatten().all(|job| job.summary().done_count == 0) {
+            let mut summaries = jobs.iter().flatten().map(WholeJob::summary);
+            if summaries.all(|job| job.done_count == 0 && job.state != JobState::Done) {
                 return Ok(false);
             }
         }
         Ok(true)
-    }
-}
-
-impl RunStep {
-    pub(super) fn read_tasks(&self, client: &Client) -> Result<Vec<RunTask>> {
-        Ok(self.read_with_details(client)?.0)
-    }
-
-    /// A step of format 5 has no details.
-    pub(super) fn read_with_details(
-        &self,
-        client: &Client,
-    ) -> Result<(Vec<RunTask>, Option<StepDetails>)> {
-        read(client, self.tasks)
     }
 }
 
@@ -190,12 +157,12 @@ impl History {
         };
         match client.read_tree(named.pointer.file)?.entry(INDEX) {
             Some(Entry { node: Node::File { file, .. }, .. }) => {
-                let (mut history, left_out): (History, Option<Vec<_>>) = read(client, *file)?;
+                let (mut history, tails): (History, Option<Vec<_>>) = read(client, *file)?;
                 history
                     .runs
                     .iter_mut()
-                    .zip(left_out.unwrap_or_default())
-                    .for_each(|(run, steps)| run.left_out = steps);
+                    .zip(tails.unwrap_or_default())
+                    .for_each(|(run, tail)| run.tail = tail);
                 Ok(history)
             }
             _ => Err(unreadable()),
@@ -204,8 +171,7 @@ impl History {
 
     /// `round` is that of garbage collection before its first new file was stored.
     pub(super) fn save(&self, client: &Client, name: &str, round: u64) -> Result<()> {
-        let index =
-            flow::encode(&(self, Vec::from_iter(self.runs.iter().map(|run| &run.left_out))));
+        let index = flow::encode(&(self, Vec::from_iter(self.runs.iter().map(|run| &run.tail))));
         let length = index.len() as u64;
         let mut entries = vec![file_entry(INDEX, client.put_bytes(index)?, length)];
         for run in &self.runs {
@@ -217,7 +183,7 @@ impl History {
                 ));
             }
         }
-        let tree = client.put_folder(&Folder::new(entries).map_err(client::ClientError::from)?)?;
+        let tree = client.put_folder(&Folder::new(entries).map_err(ClientError::from)?)?;
         Ok(client.set_name(name, tree, client.renewed(round))?)
     }
 
@@ -260,9 +226,17 @@ impl History {
         Ok(self.jobs.len() < count)
     }
 
+    /// Ends the planner of the last run, which closes its jobs. Their tasks go on.
+    pub(super) fn stop_planner(&self, client: &Client) -> Result<()> {
+        match self.runs.first().and_then(|run| run.tail.planner) {
+            Some(job) => unless_ended(client, job, client.cancel(job).map(drop)),
+            None => Ok(()),
+        }
+    }
+
     /// Cancels all unfinished tasks but the `spared` ones.
     pub(super) fn cancel(&self, client: &Client, spared: &BTreeSet<TaskAddress>) -> Result<()> {
-        // Readers come first, because the end of their inputs would start them.
+        // In a run of format 5, the end of its inputs would start a reader.
         let mut seen = BTreeSet::new();
         for job in self.runs.iter().flat_map(|run| run.jobs().rev()).filter(|job| seen.insert(*job))
         {
@@ -275,13 +249,18 @@ impl History {
             } else {
                 client.cancel_tasks(&whole, &gaps(0..whole.task_count(), own))
             };
-            // The masters refuse to cancel a job that has ended meanwhile.
-            if let Err(error) = cancelled
-                && find_job(client, job)?.is_some_and(|now| !now.summary().state.is_final())
-            {
-                return Err(error.into());
-            }
+            unless_ended(client, job, cancelled)?;
         }
         Ok(())
+    }
+}
+
+/// The masters refuse to cancel a job that has ended meanwhile.
+fn unless_ended(client: &Client, job: JobId, cancelled: Result<(), ClientError>) -> Result<()> {
+    match cancelled {
+        Err(error) if find_job(client, job)?.is_some_and(|now| !now.summary().state.is_final()) => {
+            Err(error.into())
+        }
+        _ => Ok(()),
     }
 }

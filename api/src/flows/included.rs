@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use client::named_files::start_of;
-use proto::flow::{INPUTS_FOLDER, InputKind, InputRule, SearchPath};
+use proto::flow::{INPUTS_FOLDER, InputKind, InputRule};
 use proto::reads::is_litter;
 use template::placeholders::fill;
 
@@ -148,19 +148,18 @@ impl<'a> Scripts<'a> {
         );
         paths.extend(named.iter().cloned().chain(beside));
         let has_any = |folder: &&PathBuf| paths.iter().any(|path| path.starts_with(folder));
-        let added = self
-            .on_path
-            .iter()
-            .filter(has_any)
-            .map(|folder| folder.as_os_str().as_bytes().to_vec());
-        step.search_path = SearchPath { added: added.collect(), removed: Vec::new() };
+        step.search_path = self.on_path.iter().filter(has_any).cloned().collect();
         for path in
             paths.iter().filter(|path| path.ancestors().skip(1).all(|above| !paths.contains(above)))
         {
             let path = path.display().to_string();
             let rule =
                 InputRule { name: path.clone(), kind: InputKind::Included, is_optional: false };
-            step.inputs.push(StepInput { rule, key: "include", source: InputSource::File(path) });
+            step.inputs.push(StepInput {
+                rule,
+                key: "include".into(),
+                source: InputSource::File(path),
+            });
         }
         Ok(())
     }

@@ -1,137 +1,124 @@
-//! Divides the tasks of a planned run among jobs, and stores what those need.
+//! Makes the jobs of a run from its first round, and stores what those need.
 
 use std::collections::btree_map::Entry::Vacant;
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::logic::jobs::Submission;
-use client::{Client, ClientError, PreparedStep, StepDecision, StepJob, StepTask, TaskList};
-use proto::flow::{self, Content, InputKind, StepPlan, TaskAddress, TaskPlan};
-use proto::ids::FileId;
-use proto::ids::JobId;
+use client::logic::jobs::{Change, Submission};
+use client::planning::NewTasks;
+use client::reads::Judgement;
+use client::{Client, ClientError, CopiedResults, StepJob, of_pointer};
+use proto::description::{Input, JobDescription, LOCAL_RUN_LABEL, Options, Program, Runtime};
+use proto::flow::{self, KEEPING_INPUT, PLAN_ENTRY, StepPlan, TaskAddress};
+use proto::ids::{FileId, JobId};
+use proto::limits::AWAITED_JOBS;
+use proto::messages::open::Closing;
+use proto::mirror::RawPath;
 use proto::name::Pointer;
+use proto::segment::OutputContent;
 use proto::tree::{Entry, Folder, Node};
-use template::placeholders::{fill, names};
 
-use super::history::{History, RunStep, RunTask, StepDetails, TaskDetails, file_entry};
-use super::plan::Planner;
+use super::history::{History, RunStep, file_entry};
+use super::plan::StoredFlow;
+use super::planner::Planner;
+use super::planner::earlier::EarlierState;
+use super::planner::round::PlannedRound;
+use super::planner_process::input_of;
+use super::record::{self, RowRecord};
+use super::run_record::{RunRecord, StepDetails};
 use super::step::Step;
-use super::table::Role;
-use crate::error::Result;
+use crate::error::{Error, Result};
+
+/// The name that a planner's job has in place of a step's.
+pub(super) const PLANNER_NAME: &str = "_planner";
+
+/// The crashes of its worker that end a planner. Each round forgives those before it.
+const PLANNER_CRASHES: u32 = 20;
 
 /// A run before its submission.
 pub(super) struct NewRun<'a> {
-    pub(super) client: &'a Client,
-    planner: &'a Planner<'a>,
-    pub(super) tasks: Vec<Vec<StepTask>>,
-    /// The new job of each step that needs one, by its position.
-    pub(super) jobs: BTreeMap<usize, JobId>,
-    addresses: Vec<Vec<Option<TaskAddress>>>,
+    client: &'a Client,
+    flow: &'a StoredFlow<'a>,
+    planner: Planner,
+    round: PlannedRound,
+    /// The job of its planner, if it needs one.
+    pub(super) planner_job: Option<JobId>,
+    /// For each step, the jobs with its tasks.
+    jobs_of_steps: Vec<BTreeSet<JobId>>,
+}
+
+/// The job of a step, with all its files stored.
+pub(super) struct PreparedStep {
+    pub(super) position: usize,
+    pub(super) job: StepJob,
+    pub(super) copied: CopiedResults,
 }
 
 impl<'a> NewRun<'a> {
     pub(super) fn of(
         client: &'a Client,
-        planner: &'a Planner<'a>,
-        tasks: Vec<Vec<StepTask>>,
+        flow: &'a StoredFlow<'a>,
+        mut planner: Planner,
         history: &History,
     ) -> Result<NewRun<'a>> {
-        let mut jobs = BTreeMap::new();
-        let mut all_addresses = Vec::new();
-        let last_with_work = tasks
-            .iter()
-            .rposition(|tasks| tasks.iter().any(|task| task.decision == StepDecision::Run));
-        for (position, (step, tasks)) in planner.graph.steps.iter().zip(&tasks).enumerate() {
-            let mut addresses = Vec::from_iter(tasks.iter().map(|task| match task.decision {
-                StepDecision::Reuse(address) | StepDecision::Keep(address) => Some(address),
-                StepDecision::Run | StepDecision::Omit => None,
-            }));
-            // A reader that has once failed holds the old job, so new readers get a copy that can go.
-            let needs_copy = step.spec.is_temporary && last_with_work > Some(position);
-            let has_rows = own_rows(tasks).next().is_some();
-            let has_renewals = tasks.iter().any(|task| task.renewed_trace.is_some());
-            if has_rows
-                && (needs_copy
-                    || has_renewals
-                    || has_changed(client, step, tasks, &addresses, history)?)
-            {
-                let job = client::new_job_id()?;
-                jobs.insert(position, job);
-                for (task, row) in (0..).zip(own_rows(tasks)) {
-                    addresses[row] = Some(TaskAddress { job, task });
-                }
-            }
-            all_addresses.push(addresses);
-        }
-        Ok(NewRun { client, planner, tasks, jobs, addresses: all_addresses })
+        let in_place = unchanged_steps(client, &planner, history)?;
+        let round = planner.take_round(&in_place);
+        let planner_job = if round.is_last { None } else { Some(client::new_job_id()?) };
+        let mut run =
+            NewRun { client, flow, planner, round, planner_job, jobs_of_steps: Vec::new() };
+        let mut jobs = vec![BTreeSet::new(); flow.graph.steps.len()];
+        run.rows()
+            .for_each(|(position, row)| jobs[position].extend(row.address().map(|it| it.job)));
+        run.round.jobs.iter().for_each(|(position, new)| _ = jobs[*position].insert(new.job));
+        run.jobs_of_steps = jobs;
+        Ok(run)
     }
 
-    /// Stores all that the jobs need. Returns `None` if it has added keys to `lost`.
+    fn rows(&self) -> impl Iterator<Item = (usize, &RowRecord)> {
+        self.round.entries.iter().filter_map(|(position, entry)| match entry {
+            record::Entry::Row(row) => Some((*position, &**row)),
+            _ => None,
+        })
+    }
+
+    /// Returns all tasks of its first round. Those in the jobs of earlier runs go on.
+    pub(super) fn tasks(&self) -> BTreeSet<TaskAddress> {
+        self.rows().filter_map(|(_, row)| row.address()).collect()
+    }
+
+    /// Returns a hash of the resources and limits of a step.
+    pub(super) fn limits(&self, position: usize) -> u128 {
+        self.planner.flow.terms[position].limits
+    }
+
+    /// Stores all that the jobs need. `texts` name the files of each step. Returns `None` if it has added keys to `lost`.
     pub(super) fn prepare(
         &self,
-        templates: &BTreeMap<usize, Submission>,
+        texts: &BTreeMap<usize, BTreeSet<String>>,
         lost: &mut BTreeSet<u128>,
     ) -> Result<Option<Vec<PreparedStep>>> {
         let mut all = Vec::new();
         let lost_count = lost.len();
-        for (&position, &job) in &self.jobs {
-            let rows = Vec::from_iter(own_rows(&self.tasks[position]));
-            let prepared =
-                self.client.prepare_step(&templates[&position], self.job(position, job, &rows)?)?;
-            lost.extend(prepared.lost.iter().map(|task| self.tasks[position][rows[*task]].key));
-            all.push(prepared);
+        for (position, new) in &self.round.jobs {
+            let copied = self.client.copy_reused(new)?;
+            lost.extend(&copied.lost);
+            let job = self.job(*position, new, &texts[position])?;
+            all.push(PreparedStep { position: *position, job, copied });
         }
+        // Once the last job is there, the masters know all readers.
+        all.last_mut().into_iter().for_each(|last| last.job.releases = self.temporary_jobs());
         Ok((lost.len() == lost_count).then_some(all))
     }
 
-    fn job(&self, position: usize, job: JobId, rows: &[usize]) -> Result<StepJob> {
-        let step = &self.planner.graph.steps[position];
-        let titles = self.planner.parts.title_columns(step);
-        let mut plan = StepPlan {
+    fn job(&self, position: usize, new: &NewTasks, texts: &BTreeSet<String>) -> Result<StepJob> {
+        let graph = self.flow.graph;
+        let step = &graph.steps[position];
+        let plan = StepPlan {
             name: step.spec.name.clone(),
             rules: step.rules(),
-            search_path: step.search_path.clone(),
-            tasks: Vec::new(),
+            search_path: step.search_path.iter().map(RawPath::of).collect(),
+            project: self.flow.project.plan_for(step).into(),
         };
-        let mut reused = Vec::new();
-        let mut files = BTreeMap::new();
-        // For each job that it reads: true while each task reads only the one with its own number.
-        let mut read_jobs = BTreeMap::new();
-        for (number, &row) in (0..).zip(rows) {
-            if let StepDecision::Reuse(address) = self.tasks[position][row].decision {
-                reused.push(Some(address));
-                plan.tasks.push(Vec::new());
-                continue;
-            }
-            let inputs = self.planner.inputs(step, row, |read| {
-                let address =
-                    self.addresses[read.step][read.row].expect("the plan has what a task reads");
-                *read_jobs.entry(address.job).or_insert(true) &= address.task == number;
-                address
-            })?;
-            for part in inputs.iter().flatten() {
-                let Content::Files(stored) = &part.content else { continue };
-                for &flow::StoredFile { file, length, is_tree, times, .. } in stored {
-                    self.add_kept(Pointer { is_tree, file, length }, &mut files)?;
-                    if let Some(flow::Times::OfFolder { file, length }) = times {
-                        self.add_kept(Pointer { is_tree: false, file, length }, &mut files)?;
-                    }
-                }
-            }
-            let checkpoint = self.tasks[position][row].checkpoint;
-            if let Some(tree) = checkpoint {
-                self.keep_checkpoint(tree, &mut files)?;
-            }
-            let task = TaskPlan {
-                title: step.table.title(row, &titles),
-                values: self.planner.values(step, row),
-                piece: step.piece(row),
-                checkpoint,
-                inputs,
-            };
-            reused.push(None);
-            plan.tasks.push(flow::encode(&task));
-        }
-        let plan = flow::encode(&(plan, self.planner.project.plan_for(step)));
+        let plan = [&flow::encode(&plan)[..], &new.plans].concat();
         let length = plan.len() as u64;
         if length > client::MEMORY_LIMIT {
             return Err(step
@@ -141,42 +128,58 @@ impl<'a> NewRun<'a> {
                 .with_hint("gather what they share in a step of its own"));
         }
         let plan = self.client.put_bytes(plan)?;
-        let entries = files.into_iter().map(|(name, node)| Entry {
+        let mut files = BTreeMap::new();
+        for &flow::StoredFile { file, length, is_tree, times, .. } in
+            texts.iter().flat_map(|text| &self.flow.files.by_text[text])
+        {
+            self.add_kept(Pointer { is_tree, file, length }, &mut files)?;
+            if let Some(flow::Times::OfFolder { file, length }) = times {
+                self.add_kept(Pointer { is_tree: false, file, length }, &mut files)?;
+            }
+        }
+        let is_open = new.closing == Closing::Open;
+        for tree in self.checkpoints(position, is_open) {
+            self.keep_checkpoint(tree, &mut files)?;
+        }
+        Ok(StepJob {
+            job: new.job,
+            task_count: new.reused.len() as u64,
+            is_open,
+            plan,
+            files: self.put_kept(files, Some(file_entry(b"plan", plan, length)))?,
+            read_jobs: graph
+                .needs(step)
+                .flat_map(|source| &self.jobs_of_steps[source])
+                .copied()
+                .collect(),
+            releases: Vec::new(),
+        })
+    }
+
+    /// Returns the trees from which the tasks of a step begin, or may.
+    fn checkpoints(&self, position: usize, is_open: bool) -> BTreeSet<FileId> {
+        let own =
+            self.rows().filter(|(step, _)| *step == position).filter_map(|(_, row)| row.checkpoint);
+        let mut trees = BTreeSet::from_iter(own);
+        if is_open {
+            let terms = &self.planner.flow.terms[position];
+            let earlier = self.planner.earlier.by_key.values();
+            let equal =
+                earlier.filter(|task| terms.accepts || task.step.1.step_key == terms.step_key);
+            trees.extend(equal.filter_map(|task| task.checkpoint));
+        }
+        trees
+    }
+
+    fn put_kept(&self, files: BTreeMap<String, Node>, further: Option<Entry>) -> Result<Pointer> {
+        let entry = |(name, node): (String, Node)| Entry {
             name: name.into(),
             mode: 0o755,
             modified: None,
             node,
-        });
-        let folder = Folder::new(entries.chain([file_entry(b"plan", plan, length)]).collect());
-        let line = |row: &usize| {
-            Vec::from_iter(
-                step.table.positions(Role::Key).map(|column| &*step.table.rows[*row][column]),
-            )
-            .join("\0")
         };
-        // Once the last job is there, the masters know all readers.
-        let is_last = self.jobs.keys().last() == Some(&position);
-        Ok(StepJob {
-            job,
-            rows: TaskList::of(None, rows.iter().map(line)),
-            reused,
-            renewed_traces: (0..)
-                .zip(rows)
-                .filter_map(|(number, row)| {
-                    Some((number, self.tasks[position][*row].renewed_trace.clone()?))
-                })
-                .collect(),
-            needs_format_6: step.needs_format_6(),
-            plan,
-            files: self.client.put_folder(&folder.map_err(ClientError::from)?)?,
-            followed_jobs: read_jobs
-                .iter()
-                .filter(|(_, is_followed)| **is_followed)
-                .map(|(job, _)| *job)
-                .collect(),
-            read_jobs: read_jobs.into_keys().collect(),
-            releases: if is_last { self.temporary_jobs() } else { Vec::new() },
-        })
+        let folder = Folder::new(files.into_iter().map(entry).chain(further).collect());
+        Ok(self.client.put_folder(&folder.map_err(ClientError::from)?)?)
     }
 
     /// Adds a file or tree to the entries by which a job keeps it from garbage collection.
@@ -211,110 +214,118 @@ impl<'a> NewRun<'a> {
         }
     }
 
-    fn jobs_of(&self, position: usize) -> BTreeSet<JobId> {
-        self.addresses[position].iter().flatten().map(|address| address.job).collect()
-    }
-
     fn temporary_jobs(&self) -> Vec<JobId> {
-        let steps = &self.planner.graph.steps;
+        let steps = &self.flow.graph.steps;
         // A step that `--until` leaves out will need its inputs.
-        let waiting = steps.iter().filter(|step| !step.is_wanted).flat_map(Step::step_sources);
-        let needed = BTreeSet::from_iter(waiting.map(|source| source.step));
+        let needed = BTreeSet::from_iter(
+            steps.iter().filter(|step| !step.is_wanted).flat_map(Step::sources),
+        );
         let may_go =
             |position: usize| steps[position].spec.is_temporary && !needed.contains(&position);
         let jobs = |is_temporary| {
             let positions = (0..steps.len()).filter(|position| may_go(*position) == is_temporary);
-            BTreeSet::from_iter(positions.flat_map(|position| self.jobs_of(position)))
+            BTreeSet::from_iter(
+                positions.flat_map(|position| &self.jobs_of_steps[position]).copied(),
+            )
         };
         jobs(true).difference(&jobs(false)).copied().collect()
     }
 
-    fn details(&self, position: usize) -> Result<Vec<TaskDetails>> {
-        let Planner { graph, parts, .. } = self.planner;
-        let step = &graph.steps[position];
-        let mut titles = BTreeMap::new();
-        let mut all = Vec::new();
-        for (row, task) in self.tasks[position].iter().enumerate() {
-            let mut details = TaskDetails { row_key: task.row_key, ..TaskDetails::default() };
-            if !step.gets.is_empty() {
-                details.values = self.planner.values(step, row);
-                let mut paths = Vec::new();
-                let inputs = parts.of_task(step, row, &mut |text, _| {
-                    paths.push(text.to_owned());
-                    Ok(Vec::new())
-                })?;
-                let mut paths = paths.into_iter();
-                for (input, part) in step
-                    .inputs
-                    .iter()
-                    .zip(&inputs)
-                    .flat_map(|(input, parts)| parts.iter().map(move |it| (input, it)))
-                {
-                    let what = match (&part.content, part.task) {
-                        (Content::Files(_), _) => paths.next().unwrap_or_default(),
-                        (Content::Outputs { pattern, values, .. }, Some(read))
-                            if step.piece(row).unwrap_or(0) == 0 =>
-                        {
-                            let source = &graph.steps[read.step];
-                            if source.piece(read.row).unwrap_or(0) > 0 {
-                                continue;
-                            }
-                            let columns = titles
-                                .entry(read.step)
-                                .or_insert_with(|| parts.title_columns(source));
-                            let pattern = fill(pattern, |name| values.get(name).cloned());
-                            format!(
-                                "job:{}[{}]/{pattern}",
-                                source.spec.name,
-                                source.table.title(read.row, columns)
-                            )
-                        }
-                        _ => continue,
-                    };
-                    if input.rule.kind != InputKind::Included {
-                        details.inputs.push(format!("{}={what}", input.rule.name));
+    /// Stores what its planner needs. That job begins held, until all others are there.
+    pub(super) fn prepare_planner(&mut self, name: String) -> Result<Option<Submission>> {
+        let Some(job) = self.planner_job else { return Ok(None) };
+        let open = self.round.jobs.iter().filter(|(_, new)| new.closing == Closing::Open);
+        let open = BTreeMap::from_iter(open.map(|(position, new)| (*position, new.job)));
+        self.planner.earlier.keep_only_for(&open.keys().copied().collect());
+        let mut description = JobDescription::new(Runtime::Command {
+            program: Program::Path(b"remuda".to_vec()),
+            arguments: vec![PLAN_ENTRY.into()],
+        });
+        description.name = name;
+        description.is_held = true;
+        description.max_crashes = PLANNER_CRASHES;
+        description.priority = i32::MIN;
+        description.mark_as_question();
+        let mut options = Options::default();
+        for template in open.keys().map(|position| &self.flow.templates[position]) {
+            let step = &template.description;
+            description.owner.clone_from(&step.owner);
+            description.priority = description.priority.max(step.priority);
+            description.replica_count = description.replica_count.max(step.replica_count);
+            let labels =
+                step.resources.iter().filter(|(name, _)| name.starts_with(LOCAL_RUN_LABEL));
+            description.resources.extend(labels.map(|(name, amount)| (name.clone(), *amount)));
+            options
+                .secrets
+                .extend(self.client.description_of(&template.submission)?.options().secrets);
+        }
+        options.planned_jobs = open.into_values().collect();
+        let mut read_jobs = BTreeSet::new();
+        let mut traces = BTreeMap::new();
+        for task in self.planner.earlier.by_key.values() {
+            if let EarlierState::Done(address) = task.state {
+                read_jobs.insert(address.job);
+            }
+            for verdict in &task.verdicts {
+                let Judgement::KeepWith(trace) = &verdict.judgement else { continue };
+                for part in trace {
+                    if let OutputContent::File { file, length } = part.content {
+                        traces.insert(file.to_string(), Node::File { file, length });
                     }
                 }
             }
-            all.push(details);
         }
-        Ok(all)
+        // The results of a further job may be forgotten, and then run again.
+        options.read_jobs = read_jobs.into_iter().take(AWAITED_JOBS).collect();
+        let input = input_of(&self.planner, &self.round.entries);
+        let length = input.len() as u64;
+        if length > client::MEMORY_LIMIT {
+            return Err(Error::invalid(
+                "the flow and its earlier runs have too many rows for its planner",
+            )
+            .with_hint("divide it, or forget those runs"));
+        }
+        let input = Pointer { is_tree: false, file: self.client.put_bytes(input)?, length };
+        description.inputs.push(Input::whole(KEEPING_INPUT, of_pointer(input)));
+        if !traces.is_empty() {
+            description
+                .inputs
+                .push(Input::whole("traces", of_pointer(self.put_kept(traces, None)?)));
+        }
+        Ok(Some(self.client.submission_with(job, 1, (description, &options), Vec::new())?))
+    }
+
+    pub(super) fn start_planner(&self) -> Result<()> {
+        let release = |job| self.client.change(job, Change::Release).map(drop);
+        Ok(self.planner_job.map_or(Ok(()), release)?)
     }
 
     pub(super) fn record(&self, position: usize) -> Result<RunStep> {
-        let step = &self.planner.graph.steps[position];
-        let titles = self.planner.parts.title_columns(step);
-        let fetched = BTreeSet::from_iter(
-            step.gets.iter().flat_map(|get| names(&get.pattern).chain(names(&get.path))),
-        );
-        let tasks = self.tasks[position].iter().enumerate().map(|(row, task)| RunTask {
-            key: task.key,
-            token: task.token,
-            checkpoint: task.checkpoint.map(Box::new),
-            address: self.addresses[position][row],
-            title: step.table.title(row, &titles),
-            values: fetched
-                .iter()
-                .filter_map(|name| Some((name.to_string(), step.value(row, name)?)))
-                .collect(),
-        });
-        let (terms, _) = self.planner.terms(position);
+        let graph = self.flow.graph;
+        let step = &graph.steps[position];
+        let terms = &self.planner.flow.terms[position];
+        let own = self.round.entries.iter().filter(|(step, _)| *step == position);
         let details = StepDetails {
             command: step.spec.written_command(),
-            needs: self.planner.graph.needs(step).map(|source| source.spec.name.clone()).collect(),
+            needs: graph.needs(step).map(|source| graph.steps[source].spec.name.clone()).collect(),
             step_key: terms.step_key,
             included: terms.included,
-            tasks: self.details(position)?,
+            row_count: step.row_count(),
+            planner: self.planner_job.map(|job| (job, position)),
+            entries: own.map(|(_, entry)| entry.clone()).collect(),
         };
-        let tasks = flow::encode(&(Vec::from_iter(tasks), details));
+        let tasks = details.encode();
+        // The new job comes last.
+        let mut jobs = Vec::from_iter(self.jobs_of_steps[position].iter().copied());
+        jobs.sort_by_key(|job| *job == self.planner.flow.jobs[position]);
         Ok(RunStep {
             name: step.spec.name.clone(),
-            jobs: self.jobs_of(position).into_iter().collect(),
+            jobs,
             is_temporary: step.spec.is_temporary,
-            is_fresh: self.planner.fresh.contains(&step.spec.name),
+            is_fresh: self.flow.fresh.contains(&step.spec.name),
             may_skip: step.may_skip,
             skip_codes: step.spec.skip_codes.clone(),
-            has_pieces: step.has_pieces(),
+            has_late_rows: details.row_count.is_none(),
             gets: step.gets.clone(),
             tasks_length: tasks.len() as u64,
             tasks: self.client.put_bytes(tasks)?,
@@ -322,28 +333,33 @@ impl<'a> NewRun<'a> {
     }
 }
 
-/// Returns the rows that a step's new job has.
-fn own_rows(tasks: &[StepTask]) -> impl Iterator<Item = usize> {
-    (0..tasks.len())
-        .filter(|row| matches!(tasks[*row].decision, StepDecision::Run | StepDecision::Reuse(_)))
-}
-
-/// Returns false if the step is as the last run has left it.
-fn has_changed(
+/// Returns the steps that are as the last run has left them.
+fn unchanged_steps(
     client: &Client,
-    step: &Step,
-    tasks: &[StepTask],
-    addresses: &[Option<TaskAddress>],
+    planner: &Planner,
     history: &History,
-) -> Result<bool> {
-    let is_same =
-        |old: &&RunStep| old.name == step.spec.name && old.is_temporary == step.spec.is_temporary;
-    let last = history.runs.first().and_then(|run| run.steps.iter().find(is_same));
-    if tasks.iter().any(|task| task.decision == StepDecision::Run) {
-        return Ok(true);
-    }
-    let Some(last) = last else {
-        return Ok(true);
+) -> Result<BTreeSet<usize>> {
+    let steps = &planner.flow.steps;
+    let closings = planner.closings();
+    let unchanged = |position: usize| {
+        if closings[position] == Closing::Open { None } else { planner.unchanged_tasks(position) }
     };
-    Ok(last.read_tasks(client)?.iter().map(|task| &task.address).ne(addresses))
+    let unchanged = Vec::from_iter((0..steps.len()).map(unchanged));
+    let last_with_work = unchanged.iter().rposition(Option::is_none);
+    let mut found = BTreeSet::new();
+    for (position, (step, tasks)) in steps.iter().zip(unchanged).enumerate() {
+        let is_same = |old: &&RunStep| {
+            old.name == step.spec.name && old.is_temporary == step.spec.is_temporary
+        };
+        let last = history.runs.first().and_then(|run| run.steps.iter().find(is_same));
+        // A reader that has once failed holds the old job, so new readers get a copy that can go.
+        let needs_copy = step.spec.is_temporary && last_with_work > Some(position);
+        if let (Some(tasks), Some(last), false) = (tasks, last, needs_copy) {
+            let record = RunRecord::read(client, [last])?;
+            if BTreeSet::from_iter(record.steps[0].rows().filter_map(RowRecord::address)) == tasks {
+                found.insert(position);
+            }
+        }
+    }
+    Ok(found)
 }

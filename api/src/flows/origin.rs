@@ -10,8 +10,10 @@ use template::placeholders::fill;
 use uuid::Uuid;
 
 use super::fetch::Fetch;
-use super::history::{RunStep, RunTask};
+use super::history::RunStep;
+use super::record::RowRecord;
 use super::run::FlowRun;
+use super::run_record::RunRecord;
 use crate::error::{Error, ErrorKind, Result};
 
 /// One task of a flow.
@@ -42,8 +44,8 @@ pub struct FileOrigin {
     pub is_current: bool,
 }
 
-fn flow_task(step: &RunStep, task: &RunTask) -> Option<FlowTask> {
-    let address = task.address?;
+fn flow_task(step: &RunStep, task: &RowRecord) -> Option<FlowTask> {
+    let address = task.address()?;
     Some(FlowTask {
         step: step.name.clone(),
         row: task.title.clone(),
@@ -58,6 +60,8 @@ fn is_named(title: &str, text: &str) -> bool {
     let has = |part: &str| {
         title.contains(&format!("={part} "))
             || part.contains('=') && title.contains(&format!(" {part} "))
+            // A title ends with the name of its piece.
+            || !title.trim_end().rsplit(' ').next().unwrap_or_default().contains('=') && title.ends_with(&format!(" {part} "))
     };
     has(text) || text.split(',').all(has)
 }
@@ -78,7 +82,8 @@ impl FlowRun {
             not_found(format!("the last run has no step {step:?}"))
                 .with_hint(format!("they are {known:?}"))
         })?;
-        let all = found.read_tasks(self.cluster.client())?;
+        let record = RunRecord::read(self.cluster.client(), [found])?;
+        let all = record.steps[0].sorted_rows();
         let mut named = Vec::from_iter(
             all.iter().filter(|task| row.is_none_or(|row| is_named(&task.title, row))),
         );
@@ -90,13 +95,14 @@ impl FlowRun {
         {
             let titles =
                 node::text::first_few(Vec::from_iter(all.iter().map(|task| task.title.clone())));
-            return Err(not_found(format!("{step} has no row {row:?}"))
+            let so_far = if record.steps[0].is_closed { "" } else { " so far" };
+            return Err(not_found(format!("{step} has no row {row:?}{so_far}"))
                 .with_hint(format!("it has {titles}")));
         }
         let tasks = Vec::from_iter(named.iter().filter_map(|task| flow_task(found, task)));
         if tasks.is_empty() {
             return Err(not_found(format!(
-                "{step} has no such task: it has no rows, or was temporary"
+                "{step} has no such task: it waits for an earlier one, is skipped or blocked, or was temporary"
             )));
         }
         Ok(tasks)
@@ -113,21 +119,21 @@ impl FlowRun {
             if is_project { absolute.strip_prefix(above).ok() } else { None }
         });
         let sought = node::text::tidy_path(inside.unwrap_or(&absolute).as_os_str().as_bytes());
-        for step in self.run.all_steps().filter(|step| !step.gets.is_empty()) {
+        for record in
+            RunRecord::read(client, self.run.all_steps().filter(|step| !step.gets.is_empty()))?
+                .steps
+        {
             let mut fetch = Fetch::new(client);
             fetch.sought = Some(sought.clone());
-            fetch.add_step(step)?;
-            let Some((row, output)) = fetch.found else { continue };
-            let (tasks, details) = step.read_with_details(client)?;
-            let mut details = details.unwrap_or_default();
-            let own = details.tasks.get_mut(row).map(std::mem::take).unwrap_or_default();
+            fetch.add_step(&record)?;
+            let Some((own, output)) = fetch.found else { continue };
             let value = |name: &str| Some(words_of_value(own.values.get(name)?).join(" "));
-            let Some(task) = flow_task(step, &tasks[row]) else { continue };
+            let Some(task) = flow_task(&record.step, &own) else { continue };
             let local = client.plan_of(file).ok().map(|plan| plan.file);
             let is_current = file.is_dir() || local == Some(client::content_id(&output)?);
             return Ok(FileOrigin {
                 task,
-                command: fill(&details.command, value),
+                command: fill(&record.details.command, value),
                 inputs: own.inputs,
                 is_current,
             });

@@ -1,19 +1,25 @@
-//! Reads the tables that come from this machine: sheets, lists, and patterns of files.
+//! Reads tables: sheets, lists, and patterns of files, from this machine or from the outputs of a task.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use client::{Code, Notes, TaskList};
+use client::{Code, Notes, OutputMatch, TaskList};
 use template::placeholders::{self, Values};
 
+use super::recipe::{Expansion, Form, Parameter, REPETITION};
 use super::spec::tidy;
-use super::table::{Cell, Column, Role, Table};
+use super::table::{Cell, Cells, Column, Known, Role, Table};
 use crate::error::{Error, Result};
 use crate::local::home::with_home;
 use crate::rows::{FILE_COLUMNS, RowSource, list, matching_files, read_table};
 
 fn key_column(name: &str, origin: &str) -> Column {
-    Column { name: name.to_owned(), origin: origin.to_owned(), role: Role::Key }
+    Column {
+        name: name.to_owned(),
+        origin: origin.to_owned(),
+        role: Role::Key,
+        known: Known::AtSubmission,
+    }
 }
 
 /// Reads a sheet by the rules of `--table`. `used` are the columns that the step names, which show its header.
@@ -119,11 +125,83 @@ pub(super) fn of_files(folder: &Path, patterns: &[String]) -> Result<Table> {
     Ok(Table { columns, rows: found.into_values().collect() })
 }
 
-/// Multiplies a table by `NAME=VALUES`.
-pub(super) fn with_parameter(table: &Table, text: &str) -> Result<Table> {
+/// Reads `NAME=VALUES`.
+pub(super) fn parameter(text: &str, table: &Table) -> Result<Parameter> {
     let (name, values) = crate::flags::parameter(text.as_ref())?;
     if values.is_empty() || BTreeSet::from_iter(&values).len() < values.len() {
         return Err(Error::invalid(format!("the parameter {name} has no values, or one twice")));
     }
-    table.times(key_column(&name, ""), values.iter().map(|value| value.to_string_lossy().into()))
+    table.refuse_namesake(&name)?;
+    let cells = values.iter().map(|value| vec![value.to_string_lossy().into()]);
+    Ok(Parameter::Values(key_column(&name, ""), cells.collect()))
+}
+
+/// Returns the cells for the files that a task has made. `known` are the values of its row in the pattern.
+pub(super) fn of_pieces(
+    expansion: &Expansion,
+    files: &[OutputMatch],
+    known: &Values,
+) -> Result<Cells> {
+    if let Form::Pieces { most: Some(most) } = expansion.form
+        && files.len() > most as usize
+    {
+        let pattern = placeholders::fill_pattern(&expansion.pattern, known);
+        let text = format!("{} files match {pattern}, and up-to is {most}", files.len());
+        return Err(Error::invalid(text).with_hint("raise it, or leave it out"));
+    }
+    let cells_of = |file: &OutputMatch| {
+        let path = str::from_utf8(&file.path).map_err(|_| {
+            let path = String::from_utf8_lossy(&file.path);
+            Error::invalid(format!("the name of {path:?} is not UTF-8, which a flow needs"))
+        })?;
+        let captured = placeholders::capture(&expansion.pattern, path, known).unwrap_or_default();
+        let cell = |column: &Column| {
+            let part = match column.name.as_str() {
+                _ if column.role == Role::Piece => Some(path.as_ref()),
+                name if placeholders::names(&expansion.pattern).any(|it| it == name) => {
+                    captured.get(name).map(AsRef::as_ref)
+                }
+                "stem" => Path::new(path).file_stem(),
+                _ => Path::new(path).file_name(),
+            };
+            Cell::from(part.unwrap_or_default().to_string_lossy())
+        };
+        Ok(expansion.columns.iter().map(cell).collect())
+    };
+    files.iter().map(cells_of).collect()
+}
+
+/// Returns the cells for a list or sheet that a task has written at `path`. It may have no rows.
+pub(super) fn of_output(expansion: &Expansion, path: &str, bytes: &[u8]) -> Result<Cells> {
+    let source = RowSource::Memory(bytes.to_vec());
+    let text = node::text::to_utf8(bytes);
+    let filled_count =
+        node::text::lines(&text).filter(|line| !line.trim_ascii().is_empty()).count();
+    let Form::Sheet { doubtful } = &expansion.form else {
+        if filled_count == 0 {
+            return Ok(Cells::default());
+        }
+        return Ok(table_of(&list::read_into_memory(source)?.0, path.as_ref())?.rows.into());
+    };
+    if filled_count <= 1 {
+        return Ok(Cells::default());
+    }
+    let names = expansion.columns.iter().map(|column| column.name.clone());
+    let names = Vec::from_iter(names.filter(|name| name != REPETITION));
+    let table = table_of(&read_table(source, &names)?, path.as_ref())?;
+    if let Some(name) = doubtful.iter().find(|name| table.position(name).is_some()) {
+        return Err(Error::invalid(format!(
+            "{{{name}}} may mean that column, or be a program's code"
+        ))
+        .with_hint("rename the column, or pass its value as an argument"));
+    }
+    let columns = names.iter().map(|name| table.require(name)).collect::<Result<Vec<_>>>()?;
+    let mut counts = BTreeMap::<Vec<Cell>, u64>::new();
+    let cells_of = |row: &Vec<Cell>| {
+        let mut cells = Vec::from_iter(columns.iter().map(|column| row[*column].clone()));
+        let count = counts.entry(cells.clone()).and_modify(|count| *count += 1).or_insert(1);
+        cells.push(if *count == 1 { "".into() } else { count.to_string().into() });
+        cells
+    };
+    Ok(table.rows.iter().map(cells_of).collect())
 }

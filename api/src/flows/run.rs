@@ -6,8 +6,9 @@ use std::path::Path;
 use client::{Code, Notes};
 use proto::sentence::Sentence;
 
-use super::history::{History, Run};
+use super::history::{History, Run, RunStep};
 use super::project::Project;
+use super::run_record::RunRecord;
 use super::status::{FlowStatus, RunReader};
 use crate::blocking::{Cluster, Job};
 use crate::error::{Error, ErrorKind, Result};
@@ -73,28 +74,56 @@ impl FlowRun {
         self.reader()?.status(true)
     }
 
-    /// Returns what workers have said about its tasks. The readers of a dropped step speak for that.
+    /// Also returns the job of its planner, which comes last.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn all_jobs(&self) -> Vec<Job> {
+        let all = self.run.jobs().chain(self.run.tail.planner);
+        all.map(|job| self.cluster.job_with_id(job.to_uuid())).collect()
+    }
+
+    /// Returns what workers have said about its tasks.
     #[doc(hidden)]
     #[must_use]
     pub fn notices(&self) -> Notes {
-        let client = self.cluster.client();
         let mut all = Notes::default();
         for step in &self.run.steps {
             let mut notes = Notes::default();
-            for job in &step.jobs {
-                match client.whole(*job).and_then(|whole| client.coded_notices(&whole)) {
-                    Ok(notices) => notes.append(&notices),
-                    Err(error) if error.is_of_missing_job() => {}
-                    Err(error) => notes.push(
-                        Code::Incomplete,
-                        [format!("cannot read the workers' notices: {error}")],
-                    ),
-                }
+            if let Err(error) = self.add_notices(step, &mut notes) {
+                notes
+                    .push(Code::Incomplete, [format!("cannot read the workers' notices: {error}")]);
             }
             notes.reword(|text| Sentence::from(format!("{}: ", step.name)) + text);
             all.append(&notes);
         }
         all
+    }
+
+    fn add_notices(&self, step: &RunStep, notes: &mut Notes) -> Result<()> {
+        let client = self.cluster.client();
+        let mut listed = BTreeSet::new();
+        for job in &step.jobs {
+            match client.whole(*job).and_then(|whole| client.coded_notices(&whole)) {
+                Err(error) if error.is_of_missing_job() => continue,
+                notices => notes.append(&notices?),
+            }
+            listed.insert(*job);
+        }
+        if !step.is_temporary {
+            return Ok(());
+        }
+        // The record has those of dropped tasks. One example of each kind is enough.
+        let mut codes = BTreeSet::new();
+        for row in RunRecord::read(client, [step])?.steps[0].sorted_rows() {
+            let Some(made) = &row.made else { continue };
+            if row.address().is_none_or(|address| !listed.contains(&address.job)) {
+                for (code, text) in made.notices().coded().filter(|(code, _)| codes.insert(*code)) {
+                    let place = format!("the dropped task {}", row.title);
+                    notes.push(code, [format!("{}: {text}", place.trim_end())]);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns its number, from 1. An unchanged flow keeps that of the run before.
@@ -124,7 +153,7 @@ impl FlowRun {
     /// Waits for each unfinished job, until one takes longer than `timeout`.
     #[doc(hidden)]
     pub fn has_ended_within(&self, timeout: std::time::Duration) -> Result<bool> {
-        for job in self.jobs().iter().rev() {
+        for job in self.all_jobs().iter().rev() {
             match job.wait_timeout(timeout) {
                 Ok(None) => return Ok(false),
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
@@ -137,7 +166,9 @@ impl FlowRun {
     /// Cancels all unfinished tasks. The next run takes the done ones.
     pub fn cancel(&self) -> Result<()> {
         let _lock = self.project.lock("submit")?;
-        self.history_if_last()?.cancel(self.cluster.client(), &BTreeSet::new())
+        let history = self.history_if_last()?;
+        history.stop_planner(self.cluster.client())?;
+        history.cancel(self.cluster.client(), &BTreeSet::new())
     }
 
     /// Removes all runs of the flow, with their results. Fetched files stay.
@@ -173,12 +204,17 @@ impl FlowRun {
     /// Fails if a newer run has taken over.
     #[doc(hidden)]
     pub fn check_is_last(&self) -> Result<()> {
+        // A submission ends the planner of this run before it records its own.
+        let _lock = self.project.lock("submit")?;
         self.history_if_last().map(drop)
     }
 
     fn history_if_last(&self) -> Result<History> {
         let history = History::load(self.cluster.client(), &self.project.stored_name())?;
-        if history.runs.first().is_none_or(|last| last.jobs().ne(self.run.jobs())) {
+        if history.runs.first().is_none_or(|last| {
+            last.number != self.run.number
+                || BTreeSet::from_iter(last.jobs()) != self.run.jobs().collect()
+        }) {
             return Err(Error::new(
                 ErrorKind::Unsuccessful,
                 format!("a newer run of the flow {} has taken over", self.project.flow),

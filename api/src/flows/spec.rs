@@ -1,10 +1,12 @@
 //! One step as its file has it, before any other step or any row is known.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use proto::sentence::Sentence;
+use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use super::keys;
@@ -22,14 +24,16 @@ const NAME_BYTES: usize = 50;
 const SHELL: [&str; 5] = ["bash", "-eu", "-o", "pipefail", "-c"];
 
 /// A table of a file.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Keys {
+    /// A planner on a worker lacks it.
+    #[serde(skip)]
     pub(super) table: Table,
     /// The line and the file of each key. The empty key has those of the table.
     places: BTreeMap<String, String>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct StepSpec {
     pub(super) name: String,
     pub(super) keys: Keys,
@@ -40,7 +44,10 @@ pub(super) struct StepSpec {
     /// The program and its arguments.
     pub(super) words: Vec<String>,
     /// Its job, without tasks and inputs.
+    #[serde(skip)]
     pub(super) template: Command,
+    /// The input that takes the place of each output, if the step is off.
+    pub(super) otherwise: Vec<(String, String)>,
     pub(super) outputs: Vec<String>,
     pub(super) optional_outputs: Vec<String>,
     pub(super) skip_codes: Vec<i32>,
@@ -212,6 +219,7 @@ impl StepSpec {
             name,
             words: words_of(&keys)?,
             template: Command::default(),
+            otherwise: keys.pairs("otherwise")?,
             outputs: patterns("output")?,
             optional_outputs: patterns("optional-output")?,
             skip_codes: skip_codes.ok_or_else(|| {
@@ -233,6 +241,14 @@ impl StepSpec {
             step.template = step.make_template(folder)?;
         }
         Ok(step)
+    }
+
+    /// Finds a step that it names: first in its own file, and then in those that import that.
+    pub(super) fn find(&self, name: &str, above: &[impl Borrow<StepSpec>]) -> Option<usize> {
+        let with_prefix = |prefix: &String| {
+            above.iter().position(|other| other.borrow().name.strip_prefix(prefix) == Some(name))
+        };
+        self.prefixes.iter().find_map(with_prefix)
     }
 
     /// Returns the key that has its command.

@@ -1,23 +1,30 @@
 //! Says how far a run is, by steps and rows.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
 
 use client::WholeJob;
 use client::logic::answers::OutcomeRange;
-use proto::flow::{Outcome, Report, Skip, TaskAddress};
+use proto::flow::{Outcome, Skip, TaskAddress};
+use proto::ids::JobId;
 use proto::status::{Cause, TaskState};
 use schemars::JsonSchema;
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::history::{History, Run, RunStep, RunTask, StepDetails, each_result, find_job};
+use super::history::{History, Run, each_result, find_job};
+use super::new_run::PLANNER_NAME;
 use super::project::NAME_PREFIX;
+use super::record::{Absence, RowRecord, RowState};
+use super::run_record::{RunRecord, StepRecord};
 use crate::blocking::Cluster;
 use crate::error::{Error, ErrorKind, Result};
 use crate::view::{self, JobState, Outcomes, failure_text};
 
 /// The most flows in a list.
 const LISTED_FLOWS: u32 = 100;
+
+const LACKS_FAILED: &str = "it has left out a row that had failed";
 
 /// The state of one run of a flow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -39,6 +46,10 @@ pub struct FlowStatus {
     pub skipped: Vec<FlowRow>,
     /// The rows whose own task has failed.
     pub failed: Vec<FlowRow>,
+    /// The first job with unfinished tasks.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub awaited_job: Option<Uuid>,
 }
 
 /// The tasks of one step.
@@ -83,7 +94,7 @@ pub struct FlowRow {
     pub row: String,
     /// Such as `exit code 77`.
     pub reason: String,
-    /// Its task for `remuda logs`, unless that was temporary.
+    /// Its task for `remuda logs`, unless it has none, or that was temporary.
     pub task: Option<String>,
 }
 
@@ -92,7 +103,8 @@ pub struct FlowRow {
 pub struct RunReader {
     cluster: Cluster,
     head: FlowStatus,
-    steps: Vec<(RunStep, Vec<RunTask>, StepStatus)>,
+    planner: Option<JobId>,
+    record: Mutex<RunRecord>,
 }
 
 /// What one look has found besides the counts.
@@ -103,11 +115,13 @@ struct Findings {
     first_blocked: Option<FlowRow>,
     /// The skips that later steps remember.
     inherited: BTreeSet<Skip>,
+    awaited_job: Option<JobId>,
 }
 
 struct JobOutcomes {
     ranges: Vec<OutcomeRange>,
-    reports: BTreeMap<u64, Report>,
+    /// Those that the tasks have reported.
+    outcomes: BTreeMap<u64, Outcome>,
 }
 
 /// # Flows
@@ -159,35 +173,39 @@ impl RunReader {
             steps: Vec::new(),
             skipped: Vec::new(),
             failed: Vec::new(),
+            awaited_job: None,
         };
-        let steps = run.steps.iter().map(|step| {
-            let (tasks, details) = step.read_with_details(cluster.client())?;
-            let StepDetails { command, needs, .. } = details.unwrap_or_default();
-            let head = StepStatus {
-                name: step.name.clone(),
-                command,
-                needs,
-                has_ended: true,
-                ..StepStatus::default()
-            };
-            Ok((step.clone(), tasks, head))
-        });
-        Ok(RunReader { cluster: cluster.clone(), head, steps: steps.collect::<Result<_>>()? })
+        let record = RunRecord::read(cluster.client(), &run.steps)?.into();
+        Ok(RunReader { cluster: cluster.clone(), head, planner: run.tail.planner, record })
     }
 
-    /// Without `reads_reports` it asks only the masters, and so takes skipped rows for done.
+    /// Without `reads_reports` it reads no outputs, and so takes rows that skip themselves for done.
     pub fn status(&self, reads_reports: bool) -> Result<FlowStatus> {
+        let client = self.cluster.client();
         let mut status = self.head.clone();
         let mut findings = Findings::default();
-        for (step, tasks, head) in &self.steps {
-            status.steps.push(self.step_status(
-                step,
-                tasks,
-                head.clone(),
-                reads_reports,
-                &mut findings,
-            )?);
+        // In this order, the record of a planner that has ended is complete.
+        let planner = self.planner.map(|job| find_job(client, job)).transpose()?.flatten();
+        let mut record = self.record.lock().unwrap_or_else(PoisonError::into_inner);
+        record.read_further(client)?;
+        let planner = planner.map(|planner| planner.summary());
+        let is_planned = planner.as_ref().is_none_or(|planner| planner.state.is_final());
+        for step in &record.steps {
+            status.steps.push(self.step_status(step, is_planned, reads_reports, &mut findings)?);
         }
+        if let Some(planner) = planner.as_ref().filter(|planner| planner.failed_count > 0) {
+            findings.failed.insert(
+                0,
+                FlowRow {
+                    step: PLANNER_NAME.to_owned(),
+                    row: String::new(),
+                    reason: "it has failed, and later rows have no tasks".to_owned(),
+                    task: Some(format!("{}/0", planner.job)),
+                },
+            );
+        }
+        let awaited_job = findings.awaited_job.or(if is_planned { None } else { self.planner });
+        status.awaited_job = awaited_job.map(JobId::to_uuid);
         let listed = BTreeSet::from_iter(
             findings.skipped.iter().map(|own| (own.step.clone(), own.row.clone())),
         );
@@ -217,26 +235,33 @@ impl RunReader {
     fn outcomes(&self, job: &WholeJob, reads_reports: bool) -> Result<JobOutcomes> {
         let client = self.cluster.client();
         let ranges = Outcomes::of_whole(client, job, 0..job.task_count()).collect::<Result<_>>()?;
-        let mut reports = BTreeMap::new();
+        let mut outcomes = BTreeMap::new();
         if reads_reports {
             each_result(client, job, |task, result| {
-                if result.report != Report::default() {
-                    reports.insert(task, result.report);
-                }
+                outcomes.insert(task, result.report.outcome);
                 Ok(())
             })?;
         }
-        Ok(JobOutcomes { ranges, reports })
+        Ok(JobOutcomes { ranges, outcomes })
     }
 
+    /// `is_planned` is true if no further rows will be decided.
     fn step_status(
         &self,
-        step: &RunStep,
-        tasks: &[RunTask],
-        mut status: StepStatus,
+        record: &StepRecord,
+        is_planned: bool,
         reads_reports: bool,
         findings: &mut Findings,
     ) -> Result<StepStatus> {
+        let step = &record.step;
+        let mut status = StepStatus {
+            name: step.name.clone(),
+            command: record.details.command.clone(),
+            needs: record.details.needs.clone(),
+            tasks: record.details.row_count,
+            has_ended: record.is_closed || is_planned,
+            ..StepStatus::default()
+        };
         let mut jobs = BTreeMap::new();
         for job in &step.jobs {
             let Some(whole) = find_job(self.cluster.client(), *job)? else { continue };
@@ -247,62 +272,117 @@ impl RunReader {
             status.jobs.push(job.to_uuid());
             status.running += whole.summary().running_count;
         }
-        let plain = Report::default();
-        // The tasks for all pieces that a row might have had count as one.
-        let mut unsplit_rows = BTreeSet::new();
-        for task in tasks {
-            let found = task.address.and_then(|address| Some((address, jobs.get(&address.job)?)));
-            let Some((TaskAddress { job, task: number }, outcomes)) = found else {
-                status.is_dropped |= step.is_temporary;
-                status.cancelled +=
-                    u64::from(!step.is_temporary && unsplit_rows.insert(&task.title));
-                continue;
-            };
-            let range = &outcomes.ranges
-                [outcomes.ranges.partition_point(|range| range.tasks.end <= number)];
-            let report = outcomes.reports.get(&number).unwrap_or(&plain);
-            let row = |reason| FlowRow {
-                step: step.name.clone(),
-                row: report.with_pieces(&task.title, " "),
-                reason,
-                task: Some(format!("{job}/{number}")),
-            };
-            let failure = || row(failure_text(range.exit_code, view::Cause::of(range.cause)));
-            findings.inherited.extend(report.skips.iter().cloned());
-            if report.lacks_failed && range.state == TaskState::Done {
-                findings
-                    .first_blocked
-                    .get_or_insert_with(|| row("it has left out a row that had failed".into()));
-            }
-            match (range.state, &report.outcome) {
-                (TaskState::Done, Outcome::Ran) => {
-                    status.done += u64::from(reads_reports || !step.has_pieces)
+        // Only the last look lists rows.
+        let rows = if reads_reports { record.sorted_rows() } else { record.rows().collect() };
+        for row in rows {
+            findings.inherited.extend(row.skips.iter().cloned());
+            let mut count = Count { status: &mut status, findings, row };
+            match &row.state {
+                RowState::Absent(absence) => count.absent(absence),
+                RowState::Task(address) if jobs.contains_key(&address.job) => {
+                    count.task(*address, &jobs[&address.job]);
                 }
-                (TaskState::Done, Outcome::Unused) => {}
-                (TaskState::Done, Outcome::LeftOut) => status.skipped += 1,
-                (TaskState::Done, Outcome::Skipped { reason }) => {
-                    status.skipped += 1;
-                    findings.skipped.push(row(reason.clone()));
+                _ if row.made.is_some() || record.is_of_format_5 && step.is_temporary => {
+                    count.dropped()
                 }
-                (TaskState::Failed, _) if range.cause == Cause::InputFailed => {
-                    status.blocked += u64::from(unsplit_rows.insert(&task.title));
-                    findings.first_blocked.get_or_insert_with(failure);
-                }
-                (TaskState::Failed, _) => {
-                    status.failed += 1;
-                    findings.failed.push(failure());
-                }
-                (TaskState::Queued, _) => status.has_ended = false,
-                _ => status.cancelled += u64::from(unsplit_rows.insert(&task.title)),
+                _ => status.cancelled += 1,
             }
         }
-        if !step.has_pieces {
-            status.tasks = Some(tasks.len() as u64);
-        } else if reads_reports && status.has_ended && !status.is_dropped {
-            status.tasks = Some(
-                status.done + status.skipped + status.failed + status.blocked + status.cancelled,
-            );
+        let decided_count = record.rows().len() as u64;
+        if record.is_closed {
+            status.tasks.get_or_insert(decided_count);
+        } else if is_planned {
+            status.cancelled += status.tasks.map_or(1, |count| count.saturating_sub(decided_count));
         }
         Ok(status)
+    }
+}
+
+/// Adds one row to the status of its step.
+struct Count<'a> {
+    status: &'a mut StepStatus,
+    findings: &'a mut Findings,
+    row: &'a RowRecord,
+}
+
+impl Count<'_> {
+    fn named(&self, reason: &str, task: Option<TaskAddress>) -> FlowRow {
+        FlowRow {
+            step: self.status.name.clone(),
+            row: self.row.title.clone(),
+            reason: reason.to_owned(),
+            task: task.map(|TaskAddress { job, task }| format!("{job}/{task}")),
+        }
+    }
+
+    fn skip(&mut self, reason: &str, task: Option<TaskAddress>) {
+        self.status.skipped += 1;
+        self.findings.skipped.push(self.named(reason, task));
+    }
+
+    fn fail(&mut self, reason: &str, task: Option<TaskAddress>) {
+        self.status.failed += 1;
+        self.findings.failed.push(self.named(reason, task));
+    }
+
+    /// Remembers why the run is incomplete, in case a retry has mended the failure behind that.
+    fn lack(&mut self, reason: &str, task: Option<TaskAddress>) {
+        if self.findings.first_blocked.is_none() {
+            self.findings.first_blocked = Some(self.named(reason, task));
+        }
+    }
+
+    fn absent(&mut self, absence: &Absence) {
+        match absence {
+            Absence::Skipped(reason) => self.skip(reason, None),
+            Absence::LeftOut { lacks_failed } => {
+                self.status.skipped += 1;
+                if *lacks_failed {
+                    self.lack(LACKS_FAILED, None);
+                }
+            }
+            Absence::Blocked => {
+                self.status.blocked += 1;
+                self.lack("it needs a task that had not succeeded", None);
+            }
+            Absence::Refused(reason) => self.fail(reason, None),
+            Absence::Cancelled => self.status.cancelled += 1,
+        }
+    }
+
+    fn dropped(&mut self) {
+        self.status.is_dropped = true;
+        if let Some(Outcome::Skipped { reason }) =
+            self.row.made.as_ref().map(|it| &it.result.report.outcome)
+        {
+            self.findings.skipped.push(self.named(reason, None));
+        }
+    }
+
+    fn task(&mut self, address: TaskAddress, job: &JobOutcomes) {
+        let task = Some(address);
+        let position = job.ranges.partition_point(|range| range.tasks.end <= address.task);
+        let Some(range) = job.ranges.get(position) else {
+            self.status.cancelled += 1;
+            return;
+        };
+        let failure = || failure_text(range.exit_code, view::Cause::of(range.cause));
+        if self.row.lacks_failed && range.state == TaskState::Done {
+            self.lack(LACKS_FAILED, task);
+        }
+        match (range.state, job.outcomes.get(&address.task)) {
+            (TaskState::Done, Some(Outcome::Skipped { reason })) => self.skip(reason, task),
+            (TaskState::Done, _) => self.status.done += 1,
+            (TaskState::Failed, _) if range.cause == Cause::InputFailed => {
+                self.status.blocked += 1;
+                self.lack(&failure(), task);
+            }
+            (TaskState::Failed, _) => self.fail(&failure(), task),
+            (TaskState::Queued, _) => {
+                self.status.has_ended = false;
+                self.findings.awaited_job.get_or_insert(address.job);
+            }
+            _ => self.status.cancelled += 1,
+        }
     }
 }

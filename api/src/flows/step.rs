@@ -1,62 +1,89 @@
 //! A step with its rows, and with all that it names resolved.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use proto::flow::{InputKind, InputRule, SearchPath};
+use proto::flow::{InputKind, InputRule};
 use serde::{Deserialize, Serialize};
+use template::placeholders::{Values, names};
 
+use super::recipe::{Fate, Recipe};
 use super::spec::StepSpec;
-use super::table::{Join, Table};
+use super::table::{Join, Role, Table};
+use super::variables::Variable;
 use crate::error::{Error, Result};
 
-#[derive(Debug)]
+/// The name of the input through which a step learns which rows its parent has skipped. No user's has a blank.
+pub(super) const ROWS_INPUT: &str = "the rows";
+
+/// The placeholders for an attempt's limits.
+pub(super) const RESOURCES: [&str; 2] = ["cpus", "mem"];
+
+/// A planner on a worker gets it without what its recipe makes, and without what only the client needs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Step {
-    pub(super) spec: StepSpec,
-    pub(super) table: Arc<Table>,
-    /// Its rows before `where`, `group-by` and `param`.
-    pub(super) base: Arc<Table>,
-    /// The step from which it has those.
+    pub(super) spec: Arc<StepSpec>,
+    pub(super) recipe: Recipe,
+    /// The step from which it has its rows.
     pub(super) parent: Option<usize>,
+    /// True if it or a step from which it has its rows gets some from a task.
+    pub(super) has_late_rows: bool,
+    #[serde(skip)]
+    pub(super) table: Arc<Table>,
+    /// Those of the placeholders in `table`.
+    #[serde(skip)]
+    pub(super) fates: BTreeMap<usize, Fate>,
+    /// Its rows before `where`, `group-by` and `param`.
+    #[serde(skip)]
+    pub(super) base: Arc<Table>,
+    /// The row of its parent for each of those, unless they are the same.
+    #[serde(skip)]
+    pub(super) parent_rows: Option<Arc<[usize]>>,
     /// With `where` or `where-not`, the rows of `base` that stay.
-    pub(super) selected: Option<Vec<usize>>,
+    #[serde(skip)]
+    pub(super) selected: Option<Arc<[usize]>>,
     /// With `group-by`, the rows of `base` in each group.
-    pub(super) groups: Option<Vec<Vec<usize>>>,
-    /// The columns that are known only at run time.
-    pub(super) late_columns: BTreeSet<String>,
+    #[serde(skip)]
+    pub(super) groups: Option<Arc<[Vec<usize>]>>,
+    /// With `param`, the row before that for each row.
+    #[serde(skip)]
+    pub(super) origins: Option<Arc<[usize]>>,
     /// If its parent decides which rows there are, that is the first.
     pub(super) inputs: Vec<StepInput>,
     /// The placeholders in its command and its outputs.
     pub(super) used: BTreeSet<String>,
     pub(super) gets: Vec<Get>,
-    /// True if it or a step before it may skip a row. Only then do its tasks have reports.
+    /// True if it or a step before it may skip a row.
     pub(super) may_skip: bool,
     /// True if reuse compares the times of the project's files even without a makefile.
     pub(super) needs_times: bool,
-    pub(super) search_path: SearchPath,
+    /// See [`proto::flow::StepPlan::search_path`].
+    #[serde(skip)]
+    pub(super) search_path: Vec<PathBuf>,
     /// See [`proto::flow::ProjectPlan::program`].
+    #[serde(skip)]
     pub(super) program: Option<PathBuf>,
     /// False if `--until` leaves it out.
     pub(super) is_wanted: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct StepInput {
     pub(super) rule: InputRule,
     /// The key that names it.
-    pub(super) key: &'static str,
+    pub(super) key: String,
     pub(super) source: InputSource,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum InputSource {
     /// A path, a URL or a stored name, with placeholders.
     File(String),
     Step(Box<StepSource>),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct StepSource {
     pub(super) step: usize,
     pub(super) join: Join,
@@ -79,16 +106,46 @@ pub(super) struct Get {
 }
 
 impl Step {
+    /// Returns one without rows and inputs.
+    pub(super) fn new(spec: StepSpec, used: BTreeSet<String>) -> Step {
+        Step {
+            spec: spec.into(),
+            recipe: Recipe::default(),
+            parent: None,
+            has_late_rows: false,
+            table: Arc::default(),
+            fates: BTreeMap::new(),
+            base: Arc::default(),
+            parent_rows: None,
+            selected: None,
+            groups: None,
+            origins: None,
+            inputs: Vec::new(),
+            used,
+            gets: Vec::new(),
+            may_skip: false,
+            needs_times: false,
+            search_path: Vec::new(),
+            program: None,
+            is_wanted: true,
+        }
+    }
+
     /// Returns the rows of `base` from which a row comes.
     pub(super) fn members(&self, row: usize) -> Vec<usize> {
-        let selected_count = self.selected.as_ref().map_or(self.base.rows.len(), Vec::len);
-        let group_count = self.groups.as_ref().map_or(selected_count, Vec::len);
-        let group = row / (self.table.rows.len() / group_count);
+        let group = self.origins.as_ref().map_or(row, |origins| origins[row]);
         match (&self.groups, &self.selected) {
             (Some(groups), _) => groups[group].clone(),
             (None, Some(selected)) => vec![selected[group]],
             (None, None) => vec![group],
         }
+    }
+
+    /// Returns its number of rows, unless that depends on earlier tasks.
+    pub(super) fn row_count(&self) -> Option<u64> {
+        let is_open = self.table.columns.iter().any(|column| column.is_late())
+            || self.has_late_rows && self.selected.is_some();
+        (!is_open).then_some(self.table.rows.len() as u64)
     }
 
     /// Returns true if this run has its tasks.
@@ -102,21 +159,42 @@ impl Step {
         included.map(|input| Path::new(&input.rule.name))
     }
 
-    /// Returns the value of a column, unless only the workers will know it.
-    pub(super) fn value(&self, row: usize, name: &str) -> Option<String> {
-        if self.is_late(name) { None } else { self.table.value(row, name) }
-    }
-
-    /// Returns true if only a task knows the value of a placeholder.
-    fn is_late(&self, placeholder: &str) -> bool {
-        let column =
-            self.table.find(placeholder).map(|(position, _)| &self.table.columns[position].name);
-        self.late_columns.contains(placeholder)
-            || column.is_some_and(|it| self.late_columns.contains(it))
-    }
-
     pub(super) fn has_column(&self, name: &str) -> bool {
-        self.late_columns.contains(name) || self.table.find(name).is_some() && !self.is_late(name)
+        self.table.find(name).is_some()
+    }
+
+    /// Returns the values that reach a task.
+    pub(super) fn values(&self, row: usize) -> Values {
+        let value = |name: &String| {
+            let variable = self.spec.variables.get(name).map(Variable::for_command);
+            variable.or_else(|| self.table.value(row, name))
+        };
+        self.used.iter().filter_map(|name| Some((name.clone(), value(name)?))).collect()
+    }
+
+    /// Returns the values for a pattern of its outputs. The reader's row gives those that its own lacks.
+    pub(super) fn values_in(&self, row: usize, pattern: &str, reader: (&Table, usize)) -> Values {
+        let value = |name: &str| {
+            let (table, row) = if self.has_column(name) { (&*self.table, row) } else { reader };
+            Some((name.to_owned(), table.value(row, name)?))
+        };
+        names(pattern).filter_map(value).collect()
+    }
+
+    /// Returns true if a text of `--fresh` means this task.
+    pub(super) fn is_named_by(&self, row: usize, text: &str) -> bool {
+        let by_column = text.split_once('=').is_some_and(|(name, wanted)| {
+            self.table.value(row, name).is_some_and(|value| value == wanted)
+        });
+        by_column
+            || self.spec.name == text
+            || self.table.positions(Role::Key).any(|column| *self.table.rows[row][column] == *text)
+    }
+
+    /// Returns the steps whose tasks it reads, waits for, or has rows from. One may come several times.
+    pub(super) fn sources(&self) -> impl Iterator<Item = usize> {
+        let of_rows = self.recipe.expansions().map(|expansion| expansion.source);
+        self.step_sources().map(|source| source.step).chain(of_rows)
     }
 
     pub(super) fn step_sources(&self) -> impl Iterator<Item = &StepSource> {

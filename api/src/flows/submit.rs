@@ -3,22 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use client::logic::jobs::Submission;
 use client::reads::{Patience, ReadCheck};
-use client::{Client, Code, Notes, PreparedStep, RunReason, StepDecision, StepTask};
+use client::{Client, Code, Notes};
 use proto::description::ALL_CPUS;
 use proto::mirror::RawPath;
-use serde::Serialize;
 
-use super::earlier::read_earlier;
 use super::fetch::check_paths;
 use super::file::FlowSpec;
 use super::files::NamedFiles;
 use super::graph::Graph;
-use super::history::{History, KnownJob, Run};
-use super::new_run::NewRun;
-use super::parts::{Headers, Parts};
-use super::plan::Planner;
+use super::history::{History, KnownJob, Run, RunTail};
+use super::new_run::{NewRun, PLANNER_NAME, PreparedStep};
+use super::parts::{Headers, Naming, Parts};
+use super::plan::{StoredFlow, Template};
+use super::planner::summary::PlannedStep;
 use super::project::Project;
 use super::project_files::ProjectFiles;
 use super::request::FlowFile;
@@ -42,34 +40,12 @@ pub struct CheckedFlow {
     files: NamedFiles,
     /// Those of the steps that run, by their positions.
     templates: BTreeMap<usize, CheckedCommand>,
+    /// The texts that name the files of each of them.
+    texts: BTreeMap<usize, BTreeSet<String>>,
     fresh: Vec<String>,
     accepted: BTreeSet<usize>,
     /// See [`check_paths`].
     fetched: BTreeSet<PathBuf>,
-}
-
-/// What a submission does with the tasks of one step.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
-pub struct PlannedStep {
-    /// The step's name.
-    pub name: String,
-    /// The tasks that it submits.
-    pub new: u64,
-    /// Those of them that go on from a checkpoint.
-    pub resumed: u64,
-    /// Those that an earlier run has done.
-    pub reused: u64,
-    /// Those that an earlier run has begun, and that go on.
-    pub continued: u64,
-    /// True if its rows are known only at run time. The numbers then count the tasks whose files give them.
-    pub is_dynamic: bool,
-    /// The first rows that run.
-    pub examples: Vec<String>,
-    /// Why tasks run, the most frequent reason first, such as `2 changed (/usr/bin/bwa)`.
-    pub reasons: Vec<String>,
-    /// True if they may be reused after all, because no worker has compared what they or earlier ones have read.
-    pub is_uncertain: bool,
 }
 
 /// # Flows
@@ -102,21 +78,22 @@ impl CheckedFlow {
             });
         }
         let project = Project::of_file(&file.path)?;
-        let parts = Parts::of(&graph, &Headers::new());
+        let parts =
+            Parts { steps: &graph.steps, naming: &Naming::of(&graph.steps, &Headers::new()) };
+        let mut texts = BTreeMap::<usize, BTreeSet<String>>::new();
         let mut files = NamedFiles::default();
         let mut templates = BTreeMap::new();
         for (position, step) in graph.steps.iter().enumerate().filter(|(_, step)| step.runs()) {
             let spec = &step.spec;
+            let own_texts = texts.entry(position).or_default();
             for row in 0..step.table.rows.len() {
                 parts.of_task(step, row, &mut |text, is_optional| {
-                    files.add(&graph.flow.folder, text, is_optional).map(|()| Vec::new())
+                    own_texts.insert(text.to_owned());
+                    files.add(&graph.flow.folder, text, is_optional)
                 })?;
             }
-            let is_read = graph
-                .steps
-                .iter()
-                .flat_map(Step::step_sources)
-                .any(|source| source.step == position);
+            let is_read =
+                graph.steps.iter().flat_map(Step::sources).any(|source| source == position);
             if spec.is_temporary && !is_read {
                 return Err(spec.keys.wrong(
                     "temporary",
@@ -131,11 +108,11 @@ impl CheckedFlow {
         }
         let fetched = check_paths(&graph)?;
         for text in &file.fresh {
-            if !graph
-                .steps
-                .iter()
-                .any(|step| (0..step.table.rows.len()).any(|row| step.is_named_by(row, text)))
-            {
+            let is_named = |step: &Step| {
+                (0..step.table.rows.len()).any(|row| step.is_named_by(row, text))
+                    || text.split_once('=').is_some_and(|(column, _)| step.table.is_late(column))
+            };
+            if !graph.steps.iter().any(is_named) {
                 return Err(Error::invalid(format!(
                     "{text:?} names no step and no row to run afresh"
                 )));
@@ -146,6 +123,7 @@ impl CheckedFlow {
             graph,
             files,
             templates,
+            texts,
             fresh: file.fresh.clone(),
             accepted,
             fetched,
@@ -169,13 +147,21 @@ impl CheckedFlow {
     pub fn plan(&self, cluster: &Cluster, watcher: &mut dyn Watcher) -> Result<Vec<PlannedStep>> {
         self.refuse_runs_of_another(cluster)?;
         let client = &cluster.client().rehearsing();
-        let (planner, _) = self.store(cluster, client, watcher)?;
+        let stored = self.store(cluster, client, watcher)?;
         let history = History::load(cluster.client(), &self.project.stored_name())?;
-        let mut reads = self.read_check(client, Patience::Short);
-        let tasks = planner
-            .decide(read_earlier(cluster, &history, BTreeSet::new(), &mut reads)?, &mut reads)?;
-        reads.take_gaps().into_iter().for_each(|text| watcher.note(Code::NotCompared, text.into()));
-        Ok(summary(&planner, &tasks))
+        let mut lost = BTreeSet::new();
+        loop {
+            let mut reads = self.read_check(client, Patience::Short);
+            if let Some(planner) =
+                stored.first_round(cluster, &history, &mut lost, (client, &mut reads))?
+            {
+                reads
+                    .take_gaps()
+                    .into_iter()
+                    .for_each(|text| watcher.note(Code::NotCompared, text.into()));
+                return Ok(planner.summary());
+            }
+        }
     }
 
     fn read_check<'a>(&self, client: &Client, patience: Patience<'a>) -> ReadCheck<'a> {
@@ -198,28 +184,25 @@ impl CheckedFlow {
         let _lock = self.project.lock("submit")?;
         self.refuse_runs_of_another(cluster)?;
         let round = client.sweep_round()?;
-        let (planner, templates) = self.store(cluster, client, watcher)?;
+        let stored = self.store(cluster, client, watcher)?;
         let mut lost = BTreeSet::new();
         let mut has_missed_job = false;
         for _ in 0..PLANS {
             let mut history = History::load(client, &self.project.stored_name())?;
+            // What it has appended is then all that this run can keep.
+            history.stop_planner(client)?;
             let mut tell = |text: &str| watcher.note(Code::Progress, text.to_owned().into());
             let mut reads = self.read_check(client, Patience::Endless(&mut tell));
-            let sent =
-                read_earlier(cluster, &history, lost.clone(), &mut reads).and_then(|earlier| {
-                    let run = NewRun::of(
-                        client,
-                        &planner,
-                        planner.decide(earlier, &mut reads)?,
-                        &history,
-                    )?;
-                    let Some(prepared) = run.prepare(&templates, &mut lost)? else {
-                        return Ok(None);
-                    };
-                    history.first_headers.clone_from(&planner.parts.first_headers);
-                    self.send(&run, prepared, &mut history, round)?;
-                    Ok(Some(summary(&planner, &run.tasks)))
-                });
+            let planner = stored.first_round(cluster, &history, &mut lost, (client, &mut reads));
+            let sent = planner.and_then(|planner| {
+                let Some(planner) = planner else { return Ok(None) };
+                let steps = planner.summary();
+                let mut run = NewRun::of(client, &stored, planner, &history)?;
+                let Some(prepared) = run.prepare(&self.texts, &mut lost)? else { return Ok(None) };
+                history.first_headers.clone_from(&stored.naming.first_headers);
+                self.send((client, round), &stored, (&mut run, prepared), &mut history)?;
+                Ok(Some(steps))
+            });
             let gaps = reads.take_gaps();
             drop(reads);
             match sent {
@@ -243,7 +226,7 @@ impl CheckedFlow {
         cluster: &Cluster,
         client: &'a Client,
         watcher: &mut dyn Watcher,
-    ) -> Result<(Planner<'a>, BTreeMap<usize, Submission>)> {
+    ) -> Result<StoredFlow<'a>> {
         // The other notes of a template are about tasks and inputs, which it lacks.
         let of_templates = self.templates.values().flat_map(|template| template.notes.coded());
         let notes =
@@ -257,26 +240,23 @@ impl CheckedFlow {
             client,
             watcher,
         )?;
-        let templates = BTreeMap::from_iter(self.templates.keys().copied().zip(stored));
-        let mut described = BTreeMap::new();
-        for (position, template) in &templates {
-            let description = client.description_of(template)?.description;
-            described.insert(*position, (client.fingerprint_of_template(template)?, description));
+        let mut templates = BTreeMap::new();
+        for (position, submission) in self.templates.keys().zip(stored) {
+            let description = client.description_of(&submission)?.description;
+            let fingerprint = client.fingerprint_of_template(&submission)?;
+            templates.insert(*position, Template { submission, description, fingerprint });
         }
         let files = self.files.store(cluster, client, &self.graph.steps, watcher)?;
         let history = History::load(cluster.client(), &self.project.stored_name())?;
-        Ok((
-            Planner {
-                graph: &self.graph,
-                parts: Parts::of(&self.graph, &history.first_headers),
-                files,
-                project: ProjectFiles::new(&self.graph, client, &self.fetched),
-                templates: described,
-                fresh: &self.fresh,
-                accepted: &self.accepted,
-            },
+        Ok(StoredFlow {
+            graph: &self.graph,
+            naming: Naming::of(&self.graph.steps, &history.first_headers).into(),
+            files: files.into(),
+            project: ProjectFiles::new(&self.graph, client, &self.fetched),
             templates,
-        ))
+            fresh: &self.fresh,
+            accepted: &self.accepted,
+        })
     }
 
     /// A new run reuses and ends the earlier ones, so they must be the same person's.
@@ -302,12 +282,12 @@ impl CheckedFlow {
     /// After each of these steps, a later run finds all that this one has done.
     fn send(
         &self,
-        run: &NewRun<'_>,
-        prepared: Vec<PreparedStep>,
+        (client, round): (&Client, u64),
+        stored: &StoredFlow<'_>,
+        (run, prepared): (&mut NewRun<'_>, Vec<PreparedStep>),
         history: &mut History,
-        round: u64,
     ) -> Result<()> {
-        let client = run.client;
+        let planner = run.prepare_planner(self.project.job_name(PLANNER_NAME))?;
         let name = self.project.stored_name();
         let steps =
             self.templates.keys().map(|position| run.record(*position)).collect::<Result<_>>()?;
@@ -317,11 +297,19 @@ impl CheckedFlow {
         let last_steps =
             history.runs.first().map_or(Vec::new(), |last| last.all_steps().cloned().collect());
         let left_out = last_steps.into_iter().filter(|step| unwanted.contains(&&step.name));
-        let left_out = if unwanted.is_empty() { None } else { Some(left_out.collect()) };
+        let mut tail = RunTail { planner: run.planner_job, ..RunTail::default() };
+        if !unwanted.is_empty() {
+            tail.left_out = Some(left_out.collect());
+            tail.earlier_planners = history.runs.iter().take(1).flat_map(Run::planners).collect();
+        }
         let mut record =
-            Run { number: history.runs.first().map_or(1, |last| last.number + 1), steps, left_out };
+            Run { number: history.runs.first().map_or(1, |last| last.number + 1), steps, tail };
         // An unchanged flow must not push earlier runs out.
-        if history.runs.first().is_some_and(|last| last.jobs().eq(record.jobs())) {
+        if history
+            .runs
+            .first()
+            .is_some_and(|last| BTreeSet::from_iter(last.jobs()) == record.jobs().collect())
+        {
             let last = history.runs.remove(0);
             record.number = last.number;
             for step in &mut record.steps {
@@ -331,96 +319,33 @@ impl CheckedFlow {
         history.runs.insert(0, record);
         history.flow.clone_from(&self.project.flow);
         history.place = format!("{}:{}", node::machine::host_name(), self.project.folder.display());
-        for (position, job) in &run.jobs {
-            let step = &self.graph.steps[*position];
-            history.jobs.insert(
-                *job,
-                KnownJob { limits: step.limits(&self.graph), is_temporary: step.spec.is_temporary },
-            );
+        for PreparedStep { position, job, .. } in &prepared {
+            let is_temporary = self.graph.steps[*position].spec.is_temporary;
+            history.jobs.insert(job.job, KnownJob { limits: run.limits(*position), is_temporary });
         }
+        history
+            .jobs
+            .extend(run.planner_job.map(|job| (job, KnownJob { limits: 0, is_temporary: false })));
         history.save(client, &name, round)?;
-        let kept = run.tasks.iter().flatten().filter_map(|task| match task.decision {
-            StepDecision::Keep(address) => Some(address),
-            _ => None,
-        });
-        history.cancel(client, &kept.collect())?;
-        for ((position, job), prepared) in run.jobs.iter().zip(prepared) {
-            client.submit_step(prepared, round)?;
-            let mut labels = self.templates[position].job.labels.clone();
-            let table = &self.graph.steps[*position].table;
-            labels.header = table
-                .positions(Role::Key)
-                .map(|column| table.columns[column].name.clone())
-                .collect();
-            client.label(*job, &labels);
+        history.cancel(client, &run.tasks())?;
+        // It comes first, so that its end closes each open job.
+        if let Some(planner) = planner {
+            client.submit(planner.with_files_of(client.renewed(round)))?;
         }
+        for PreparedStep { position, job, copied } in prepared {
+            let id = job.job;
+            client.submit_step(&stored.templates[&position].submission, job, &copied, round)?;
+            let mut labels = self.templates[&position].job.labels.clone();
+            let table = &self.graph.steps[position].table;
+            labels.header =
+                table.positions(Role::Key).map(|it| table.columns[it].name.clone()).collect();
+            client.label(id, &labels);
+        }
+        run.start_planner()?;
         history.trim(client, self.graph.flow.kept_runs)?;
         if history.forget_unused(client)? {
             history.save(client, &name, round)?;
         }
         Ok(())
     }
-}
-
-fn summary(planner: &Planner<'_>, tasks: &[Vec<StepTask>]) -> Vec<PlannedStep> {
-    let mut all = Vec::new();
-    for (step, tasks) in planner.graph.steps.iter().zip(tasks).filter(|(step, _)| step.runs()) {
-        let titles = planner.parts.title_columns(step);
-        let is_dynamic = step.has_pieces();
-        let mut planned = PlannedStep {
-            name: step.spec.name.clone(),
-            new: 0,
-            resumed: 0,
-            reused: 0,
-            continued: 0,
-            is_dynamic,
-            examples: Vec::new(),
-            reasons: Vec::new(),
-            is_uncertain: false,
-        };
-        let mut reasons = BTreeMap::<RunReason, (u64, &str)>::new();
-        let is_further_piece = |row: &usize| {
-            step.table.positions(Role::Piece).any(|column| &*step.table.rows[*row][column] != "0")
-        };
-        // The pieces of a row count as one task, which is new if any of them is.
-        for row in (0..tasks.len()).filter(|row| !is_further_piece(row)) {
-            let mut pieces =
-                (row + 1..tasks.len()).take_while(is_further_piece).map(|piece| &tasks[piece]);
-            let task =
-                pieces.find(|task| task.decision == StepDecision::Run).unwrap_or(&tasks[row]);
-            match task.decision {
-                StepDecision::Run => {
-                    planned.new += 1;
-                    if let Some((reason, example)) = &task.reason {
-                        reasons.entry(*reason).or_insert((0, example)).0 += 1;
-                    }
-                    planned.resumed += u64::from(task.checkpoint.is_some());
-                }
-                StepDecision::Keep(_) => planned.continued += 1,
-                StepDecision::Reuse(_) | StepDecision::Omit => planned.reused += 1,
-            }
-            if task.decision == StepDecision::Run
-                && planned.examples.len() < 3
-                && !titles.is_empty()
-            {
-                planned.examples.push(step.table.title(row, &titles));
-            }
-        }
-        let is_uncertain = |name: &str| {
-            all.iter().any(|other: &PlannedStep| other.name == name && other.is_uncertain)
-        };
-        planned.is_uncertain = planned.new > 0
-            && reasons.iter().all(|(reason, (_, example))| {
-                *reason == RunReason::NotCompared
-                    || *reason == RunReason::InputToCome && is_uncertain(example)
-            });
-        let mut reasons = Vec::from_iter(reasons);
-        reasons.sort_by_key(|(_, (count, _))| std::cmp::Reverse(*count));
-        planned.reasons = reasons
-            .iter()
-            .map(|(reason, (count, example))| format!("{count} {}", reason.words(example)))
-            .collect();
-        all.push(planned);
-    }
-    all
 }

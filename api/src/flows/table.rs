@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use proto::digest::Digest;
 use proto::status::BlockKind;
-
+use serde::{Deserialize, Serialize};
 use template::Part;
+use template::placeholders::names;
 
 use crate::error::{Error, Result};
 
@@ -18,38 +19,53 @@ const LABEL_CHARACTERS: usize = 50;
 
 pub(super) type Cell = Arc<str>;
 
-#[derive(Clone, Debug)]
+/// The cell of a *placeholder*: a row that stands for those which an earlier task has not given. No other cell has
+/// a NUL.
+pub(super) const UNKNOWN: &str = "\0";
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Column {
     pub(super) name: String,
     /// The sheet or pattern. Columns of different origins are joined only on request.
     pub(super) origin: String,
     pub(super) role: Role,
+    pub(super) known: Known,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// When the cells of a column are known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Known {
+    AtSubmission,
+    /// From the name of a file that an earlier task has made.
+    FromPiece,
+    /// From a line of such a file.
+    FromLine,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Role {
     /// It helps to tell the rows apart.
     Key,
     /// It merely happens to be equal within each group.
     Extra,
-    /// It numbers the files that are known only at run time.
+    /// It has the path of the file of an earlier task that has made the row.
     Piece,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Table {
     pub(super) columns: Vec<Column>,
     pub(super) rows: Vec<Vec<Cell>>,
 }
 
 /// Says what a column of another step must have.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Condition {
     pub(super) column: usize,
     pub(super) wanted: Wanted,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Wanted {
     /// The value of the reader's column with the same name.
     Same(usize),
@@ -58,11 +74,39 @@ pub(super) enum Wanted {
 }
 
 /// Finds the rows of another step for each row of a reader.
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Join {
     pub(super) conditions: Vec<Condition>,
+    #[serde(skip)]
+    index: Arc<Index>,
+}
+
+#[derive(Debug, Default)]
+struct Index {
+    table: Arc<Table>,
     fixed_columns: BTreeSet<usize>,
     rows_by_values: BTreeMap<Vec<Cell>, Vec<usize>>,
+    /// Says for each kind of placeholder which of its values are unknown.
+    gaps: BTreeSet<Vec<bool>>,
+}
+
+/// The columns of a `group-by`, and all that its rows have.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Grouping {
+    keys: Vec<usize>,
+    kept: Vec<usize>,
+}
+
+/// The further cells of the rows that one row becomes.
+pub(super) type Cells = Arc<[Vec<Cell>]>;
+
+/// The values of `where`, by their columns.
+pub(super) type Choices = Vec<(usize, Vec<String>)>;
+
+impl Column {
+    pub(super) fn is_late(&self) -> bool {
+        self.known != Known::AtSubmission
+    }
 }
 
 impl Table {
@@ -90,15 +134,39 @@ impl Table {
         })
     }
 
+    /// Returns `None` also for a cell that is not known.
     pub(super) fn value(&self, row: usize, name: &str) -> Option<String> {
         let (position, part) = self.find(name)?;
-        Some(String::from_utf8_lossy(part.of(self.rows[row][position].as_bytes())).into_owned())
+        let cell = Some(&*self.rows[row][position]).filter(|cell| *cell != UNKNOWN)?;
+        Some(String::from_utf8_lossy(part.of(cell.as_bytes())).into_owned())
     }
 
-    /// Returns the column of a placeholder, and the part that it takes.
+    /// Returns the column of a name in braces, and the part that it takes. Of two with the name `stem`, that is
+    /// the one of the later `each-file`.
     pub(super) fn find(&self, placeholder: &str) -> Option<(usize, Part)> {
+        let last = |name: &str| self.columns.iter().rposition(|column| column.name == name);
         let mut readings = Part::readings(placeholder).filter(|(name, _)| !name.is_empty());
-        readings.find_map(|(name, part)| Some((self.position(name)?, part)))
+        readings.find_map(|(name, part)| Some((last(name).or_else(|| self.position(name))?, part)))
+    }
+
+    /// Returns true if a name in braces has a value only at run time.
+    pub(super) fn is_late(&self, placeholder: &str) -> bool {
+        self.find(placeholder).is_some_and(|(position, _)| self.columns[position].is_late())
+    }
+
+    /// Returns true if the path of a piece has this column's value.
+    pub(super) fn is_of_piece(&self, column: usize) -> bool {
+        let Column { origin, known, .. } = &self.columns[column];
+        *known == Known::FromPiece
+            && self.positions(Role::Piece).any(|piece| self.columns[piece].origin == *origin)
+    }
+
+    /// Adds the files that have made a row to a name for that row.
+    pub(super) fn with_pieces(&self, row: usize, name: String, separator: &str) -> String {
+        let paths = self.positions(Role::Piece).map(|column| &*self.rows[row][column]);
+        let pieces = paths.filter(|path| *path != UNKNOWN).map(|path| path.replace('/', "_"));
+        Vec::from_iter([name].into_iter().chain(pieces).filter(|part| !part.is_empty()))
+            .join(separator)
     }
 
     /// Fails unless a placeholder has a column.
@@ -126,9 +194,27 @@ impl Table {
         groups
     }
 
-    /// Returns one row for each value of some columns, in the order of their first members, and those members.
-    pub(super) fn grouped(&self, names: &[String]) -> Result<(Table, Vec<Vec<usize>>)> {
+    /// Keeps the columns that are equal within each group. One that is known only at run time stays if it is named.
+    pub(super) fn grouping(&self, names: &[String]) -> Result<Grouping> {
         let keys = names.iter().map(|name| self.require(name)).collect::<Result<Vec<_>>>()?;
+        let groups = self.rows_by(&keys);
+        let is_constant = |column: usize| {
+            groups.values().all(|rows| {
+                rows.iter().all(|row| self.rows[*row][column] == self.rows[rows[0]][column])
+            })
+        };
+        let stays = |column: &usize| {
+            keys.contains(column) || !self.columns[*column].is_late() && is_constant(*column)
+        };
+        let kept = (0..self.columns.len()).filter(stays).collect();
+        Ok(Grouping { keys, kept })
+    }
+
+    /// Returns one row for each value of some columns, in the order of their first members, and those members.
+    pub(super) fn grouped(
+        &self,
+        Grouping { keys, kept }: &Grouping,
+    ) -> Result<(Table, Vec<Vec<usize>>)> {
         // Merged cells of a spreadsheet are empty below their first row, and would join other samples.
         for row in 0..self.rows.len() {
             if let Some(key) = keys.iter().find(|key| self.rows[row][**key].trim().is_empty()) {
@@ -138,35 +224,31 @@ impl Table {
                     .with_hint("fill it in"));
             }
         }
-        let mut groups = Vec::from_iter(self.rows_by(&keys).into_values());
+        let mut groups = Vec::from_iter(self.rows_by(keys).into_values());
         groups.sort();
-        let is_constant = |column: usize| {
-            groups.iter().all(|rows| {
-                rows.iter().all(|row| self.rows[*row][column] == self.rows[rows[0]][column])
-            })
-        };
-        let kept =
-            Vec::from_iter((0..self.columns.len()).filter(|column| {
-                self.columns[*column].role != Role::Piece && is_constant(*column)
-            }));
         let columns = kept.iter().map(|column| Column {
             role: if keys.contains(column) { Role::Key } else { Role::Extra },
             ..self.columns[*column].clone()
         });
-        let rows = groups.iter().map(|members| self.cells(members[0], &kept)).collect();
+        let rows = groups.iter().map(|members| self.cells(members[0], kept)).collect();
         Ok((Table { columns: columns.collect(), rows }, groups))
     }
 
-    /// Returns for each row whether each of these columns has one of its values.
-    pub(super) fn matches(&self, choices: &[(String, Vec<String>)]) -> Result<Vec<bool>> {
-        let choices = choices
-            .iter()
-            .map(|(name, values)| Ok((self.require(name)?, values)))
-            .collect::<Result<Vec<_>>>()?;
-        let has_any = |row: &[Cell], (column, values): &(usize, &Vec<String>)| {
-            values.iter().any(|it| **it == *row[*column])
-        };
-        Ok(self.rows.iter().map(|row| choices.iter().all(|choice| has_any(row, choice))).collect())
+    /// Says whether each of these columns has one of its values, or `None` if that is not known yet.
+    pub(super) fn matches(&self, row: usize, choices: &Choices) -> Option<bool> {
+        let mut answer = Some(true);
+        for (column, values) in choices {
+            match &*self.rows[row][*column] {
+                UNKNOWN => answer = None,
+                cell if values.iter().any(|value| value == cell) => {}
+                _ => return Some(false),
+            }
+        }
+        answer
+    }
+
+    pub(super) fn is_placeholder(&self, row: usize) -> bool {
+        self.rows[row].iter().any(|cell| &**cell == UNKNOWN)
     }
 
     pub(super) fn with_only(&self, rows: &[usize]) -> Table {
@@ -176,31 +258,33 @@ impl Table {
         }
     }
 
-    /// Returns each row once for each value.
+    /// Fails if a further column would have the name of one of these.
+    pub(super) fn refuse_namesake(&self, name: &str) -> Result<()> {
+        match self.position(name) {
+            Some(_) => Err(Error::invalid(format!("the rows have a column {name:?} already"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns each row once for each of its further cells, and the row from which each new one comes.
     pub(super) fn times(
         &self,
-        column: Column,
-        values: impl ExactSizeIterator<Item = Cell>,
-    ) -> Result<Table> {
-        if self.position(&column.name).is_some() {
+        columns: &[Column],
+        further: &[Cells],
+    ) -> Result<(Table, Vec<usize>)> {
+        let count: usize = further.iter().map(|cells| cells.len()).sum();
+        if count > ROWS {
             return Err(Error::invalid(format!(
-                "the rows have a column {:?} already",
-                column.name
+                "{} rows become {count}, which are more than {ROWS}",
+                self.rows.len()
             )));
         }
-        if self.rows.len().saturating_mul(values.len()) > ROWS {
-            return Err(Error::invalid(format!(
-                "{} rows times {} are more than {ROWS}",
-                self.rows.len(),
-                values.len()
-            )));
-        }
-        let values = Vec::from_iter(values);
-        let rows = self
-            .rows
-            .iter()
-            .flat_map(|row| values.chunks(1).map(move |value| [row, value].concat()));
-        Ok(Table { columns: [&self.columns[..], &[column]].concat(), rows: rows.collect() })
+        let all = || {
+            further.iter().enumerate().flat_map(|(row, all)| all.iter().map(move |it| (row, it)))
+        };
+        let rows = all().map(|(row, cells)| [&self.rows[row][..], cells].concat()).collect();
+        let table = Table { columns: [&self.columns, columns].concat(), rows };
+        Ok((table, all().map(|(row, _)| row).collect()))
     }
 
     /// Returns the conditions of a join without brackets, in which this table reads the other.
@@ -268,12 +352,12 @@ impl Table {
     }
 
     pub(super) fn title(&self, row: usize, columns: &[usize]) -> String {
-        Vec::from_iter(
-            columns.iter().map(|column| {
-                format!("{}={}", self.columns[*column].name, self.rows[row][*column])
-            }),
-        )
-        .join(" ")
+        let cells =
+            columns.iter().map(|column| (&self.columns[*column], &*self.rows[row][*column]));
+        let shown =
+            cells.filter(|(column, cell)| !column.is_late() || !["", UNKNOWN].contains(cell));
+        let fields = Vec::from_iter(shown.map(|(column, cell)| format!("{}={cell}", column.name)));
+        self.with_pieces(row, fields.join(" "), " ")
     }
 }
 
@@ -286,25 +370,58 @@ pub(super) fn folder_name(text: &str) -> String {
 }
 
 impl Join {
-    pub(super) fn new(other: &Table, conditions: Vec<Condition>) -> Join {
-        let columns = Vec::from_iter(conditions.iter().map(|condition| condition.column));
+    pub(super) fn new(other: &Arc<Table>, conditions: Vec<Condition>) -> Join {
+        let mut join = Join { conditions, index: Arc::default() };
+        join.look_at(other);
+        join
+    }
+
+    /// Takes the rows that the other step has now.
+    pub(super) fn look_at(&mut self, other: &Arc<Table>) {
+        if Arc::ptr_eq(&self.index.table, other) {
+            return;
+        }
+        let columns = Vec::from_iter(self.conditions.iter().map(|condition| condition.column));
         let rows_by_values = other.rows_by(&columns);
-        Join { conditions, fixed_columns: columns.into_iter().collect(), rows_by_values }
+        let is_unknown = |cell: &Cell| &**cell == UNKNOWN;
+        let unknown = rows_by_values.keys().filter(|values| values.iter().any(is_unknown));
+        let gaps = unknown.map(|values| values.iter().map(is_unknown).collect()).collect();
+        let fixed_columns = columns.into_iter().collect();
+        self.index = Index { table: other.clone(), fixed_columns, rows_by_values, gaps }.into();
     }
 
     pub(super) fn wanted(&self, reader: &Table, row: usize) -> Vec<Cell> {
         let value = |condition: &Condition| match &condition.wanted {
             Wanted::Same(column) => reader.rows[row][*column].clone(),
+            Wanted::Text(text) if names(text).any(|name| reader.value(row, name).is_none()) => {
+                UNKNOWN.into()
+            }
             Wanted::Text(text) => reader.fill(row, text).into(),
         };
         self.conditions.iter().map(value).collect()
     }
 
-    pub(super) fn rows_with(&self, wanted: &[Cell]) -> &[usize] {
-        self.rows_by_values.get(wanted).map_or(&[], Vec::as_slice)
+    pub(super) fn rows_with_exactly(&self, wanted: &[Cell]) -> &[usize] {
+        self.index.rows_by_values.get(wanted).map_or(&[], Vec::as_slice)
+    }
+
+    /// Also returns the placeholders that may stand for such rows.
+    pub(super) fn rows_with(&self, wanted: &[Cell]) -> Vec<usize> {
+        let mut rows = self.rows_with_exactly(wanted).to_vec();
+        for gaps in &self.index.gaps {
+            let blank = |(cell, is_gap): (&Cell, &bool)| {
+                if *is_gap { UNKNOWN.into() } else { cell.clone() }
+            };
+            rows.extend(
+                self.rows_with_exactly(&Vec::from_iter(wanted.iter().zip(gaps).map(blank))),
+            );
+        }
+        rows.sort_unstable();
+        rows.dedup();
+        rows
     }
 
     pub(super) fn fixes(&self, column: usize) -> bool {
-        self.fixed_columns.contains(&column)
+        self.index.fixed_columns.contains(&column)
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::flow::list_value;
+use serde::{Deserialize, Serialize};
 use template::placeholders;
 use toml::{Table, Value};
 
@@ -10,14 +11,14 @@ use super::request::FlowFile;
 use crate::error::{Error, Result};
 use crate::flags::file::{parse_variables, read_text, scalar};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Variable {
     Text(String),
     List(Vec<String>),
 }
 
 /// By their names, in which a dot leads into a table.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Variables(BTreeMap<String, Variable>);
 
 /// Returns a text, a number or a truth value as it is written.

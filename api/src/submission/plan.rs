@@ -242,8 +242,6 @@ impl ResolvedCommand {
     fn set_placeholders(&self, job: &mut JobPlan) -> Result<Notes> {
         let description = job.description();
         if self.command.role == Role::Step {
-            job.options.quotes_values =
-                template::command::step_needs_format_6(&description.runtime.words());
             return Ok(Notes::default());
         }
         let header = match &job.lines {

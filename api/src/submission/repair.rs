@@ -218,9 +218,7 @@ fn for_items(
 /// Treats the placeholders of a new command as a submission does.
 fn resolve_placeholders(draft: &mut RetryDraft) -> Result<Vec<Sentence>> {
     let RetryDraft { description, options, labels, .. } = draft;
-    if options.step_plan.is_some() {
-        options.quotes_values =
-            template::command::step_needs_format_6(&description.runtime.words());
+    if options.is_step() {
         return Ok(Vec::new());
     }
     // A job of a release before 0.4.0 knows only the columns that it uses.

@@ -46,7 +46,7 @@ impl Balancer {
         let replan = std::mem::replace(&mut self.replan, Replan::Nothing);
         if replan != Replan::Nothing && !self.tasks.is_drained() {
             self.dispatch_walk(now, effects);
-            self.dispatch_questions(now, effects);
+            self.dispatch_slotless(now, effects);
             self.ask_where_inputs_are(now, effects);
             match replan {
                 // When a limited task ends on one worker, any worker may get the next one.

@@ -164,8 +164,9 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
         tasks.walk = Some(item.job_uuid.into());
     }
     let job = full.as_ref().ok().map(|it| &it.description);
-    if submit.task_count == 1 && job.is_some_and(|job| job.is_question(&options)) {
-        tasks.questions.insert(item.job_uuid.into());
+    let is_question = job.is_some_and(|job| job.is_question(&options));
+    if submit.task_count == 1 && (is_question || options.is_planner()) {
+        tasks.slotless.insert(item.job_uuid.into());
     }
     let time_limit = job.and_then(|job| job.time_limit);
     let has_entries = job.is_some_and(|job| job.inputs.iter().any(|it| !it.entry.is_empty()));

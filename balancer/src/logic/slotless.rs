@@ -1,7 +1,7 @@
 //! Dispatches the tasks that need no slot, past the plan.
 //!
 //! One is the walk of garbage collection: full storage stops the workers, and only that walk empties
-//! it. The others are the questions of transfers, for which a submission waits.
+//! it. The others are the questions of transfers, for which a submission waits, and the planners of flows.
 
 use node::logic::network::NetworkEffect;
 use proto::description::MemorySize;
@@ -11,9 +11,9 @@ use super::balancer::Balancer;
 use super::plan::Dispatch;
 
 impl Balancer {
-    pub(super) fn dispatch_questions(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
+    pub(super) fn dispatch_slotless(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         let Some(epoch) = self.role.as_ref().map(|it| it.epoch) else { return };
-        for id in std::mem::take(&mut self.tasks.questions) {
+        for id in std::mem::take(&mut self.tasks.slotless) {
             let Some(job) = self.tasks.job(id) else { continue };
             if job.open_count() > 0 && !job.is_held {
                 let barred = self.barred(now, job, MemorySize::First);
@@ -34,7 +34,7 @@ impl Balancer {
                     );
                 }
             }
-            self.tasks.questions.insert(id);
+            self.tasks.slotless.insert(id);
         }
     }
 

@@ -133,8 +133,8 @@ pub struct Tasks {
     pub(super) limits: Limits,
     /// The last job of garbage collection that was granted.
     pub(super) walk: Option<JobId>,
-    /// The questions of transfers. Some may have ended.
-    pub(super) questions: BTreeSet<JobId>,
+    /// The questions of transfers, and the planners of flows. Some may have ended.
+    pub(super) slotless: BTreeSet<JobId>,
     /// The times at which jobs may have a retry delay to end.
     pub(super) delay_ends: BTreeSet<(Instant, JobId)>,
 }

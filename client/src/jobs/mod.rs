@@ -6,6 +6,7 @@ pub(crate) mod explain;
 pub(crate) mod line_index;
 pub(crate) mod live;
 pub(crate) mod outline;
+pub(crate) mod pages;
 mod pairing;
 pub(crate) mod retry;
 pub(crate) mod secrets;

@@ -128,12 +128,16 @@ impl Client {
     /// Fetches the tasks of a job. Those of a retry are the ones that it repeats.
     pub fn tasks_of(&self, whole: &WholeJob) -> Result<JobTasks, ClientError> {
         let full = self.describe_fully(whole.id())?.0;
-        let columns = full.options().columns;
+        let options = full.options();
         let job = self.whole_description(full.description)?;
+        if let Some(mut rows) = self.rows_of_step(whole.id(), (&job, &options))? {
+            rows.header = Some(self.labels(whole.id())?.header);
+            return Ok(JobTasks::of(&job, whole.task_count(), Some(rows.into())));
+        }
         // The lines of calls are their arguments.
         let lines = if matches!(job.runtime, Runtime::Calls(_)) { None } else { job.lines };
         let mut list = lines.map(|it| self.task_list(it)).transpose()?;
-        if let (Some(list), Some(used)) = (&mut list, columns) {
+        if let (Some(list), Some(used)) = (&mut list, options.columns) {
             let mut header = self.labels(whole.id())?.header;
             if header.is_empty() {
                 // A job of a release before 0.4.0 knows only the columns that it uses.

@@ -262,7 +262,9 @@ impl Code {
 }
 
 /// The reason for which a task runs, in the order in which the user reads them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub enum RunReason {
     New,
     Failed,

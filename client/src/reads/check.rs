@@ -42,7 +42,7 @@ enum Verdict {
 }
 
 /// What becomes of an earlier result.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub enum Judgement {
     Keep,
     /// It is accepted, and these outputs take the place of its trace.
@@ -70,15 +70,12 @@ pub struct ReadCheck<'a> {
     traces: BTreeMap<FileId, Option<Trace>>,
     /// The paths that tasks or fetches have written.
     made: BTreeSet<RawPath>,
+    /// Those of tasks.
+    written: BTreeSet<RawPath>,
     places: BTreeMap<Place, Present>,
     renewed: BTreeMap<FileId, OutputContent>,
     /// What the observers of the kept results have not seen.
     gaps: BTreeSet<String>,
-}
-
-/// Decodes one of the [`TRACE_OUTPUTS`].
-pub fn trace_in(client: &Client, output: &Output) -> Result<Trace, ClientError> {
-    flow::decode(&client.read_output(output)?).ok_or(ClientError::OtherAnswer)
 }
 
 /// Returns the `PATH` that the worker of a local run gives its tasks.
@@ -98,6 +95,7 @@ impl<'a> ReadCheck<'a> {
             jobs: BTreeMap::new(),
             traces: BTreeMap::new(),
             made: BTreeSet::new(),
+            written: BTreeSet::new(),
             places: BTreeMap::new(),
             renewed: BTreeMap::new(),
             gaps: BTreeSet::new(),
@@ -130,20 +128,53 @@ impl<'a> ReadCheck<'a> {
         Ok(())
     }
 
-    fn add_trace(&mut self, output: &Output) -> Result<FileId, ClientError> {
+    /// Reads one of the [`TRACE_OUTPUTS`] of a task.
+    pub fn add_trace(&mut self, output: &Output) -> Result<FileId, ClientError> {
         let id = content_id(output)?;
         if !self.traces.contains_key(&id) {
-            let trace = match trace_in(&self.client, output) {
-                Err(error) if error.is_of_gone_data() => None,
-                trace => Some(trace?),
-            };
-            self.made.extend(trace.iter().flat_map(|trace| trace.written.iter().cloned()));
-            self.traces.insert(id, trace);
+            match self.client.read_output(output) {
+                Err(error) if error.is_of_gone_data() => _ = self.traces.insert(id, None),
+                bytes => self.add_encoded(id, &bytes?),
+            }
         }
         Ok(id)
     }
 
-    /// Compares what a done task of an added job has read with what a task of the `new` job would find.
+    /// Takes the content of such an output.
+    pub fn add_encoded(&mut self, id: FileId, bytes: &[u8]) {
+        let trace = flow::decode::<Trace>(bytes);
+        let written = || trace.iter().flat_map(|trace| trace.written.iter().cloned());
+        self.made.extend(written());
+        self.written.extend(written());
+        self.traces.insert(id, trace);
+    }
+
+    /// Returns the content of an output that was added.
+    #[must_use]
+    pub fn encoded(&self, id: FileId) -> Option<Vec<u8>> {
+        self.traces.get(&id)?.as_ref().map(flow::encode)
+    }
+
+    fn parts(&self, trace: &[FileId]) -> impl Iterator<Item = &Trace> {
+        trace.iter().filter_map(|part| self.traces.get(part)?.as_ref())
+    }
+
+    /// Returns a path outside its inputs that a task has read, and that another one has written.
+    #[must_use]
+    pub fn shared_path(&self, trace: &[FileId]) -> Option<&RawPath> {
+        if self.written.is_empty() {
+            return None;
+        }
+        self.parts(trace).flat_map(|part| &part.reads).find_map(|read| match &read.subject {
+            Subject::Path(path) if read.state != State::Folder => self.written.get(path),
+            Subject::Listing(folder) => {
+                self.written.range(folder.clone()..).next().filter(|path| path.starts_with(folder))
+            }
+            _ => None,
+        })
+    }
+
+    /// Works like [`ReadCheck::judge_trace`] for a done task of an added job, whose result is taken if it may be.
     pub fn judge(
         &mut self,
         old: TaskAddress,
@@ -151,23 +182,40 @@ impl<'a> ReadCheck<'a> {
         project: ProjectStates<'_>,
         accepts: bool,
     ) -> Result<Judgement, ClientError> {
-        let trace = self
-            .jobs
-            .get(&old.job)
-            .and_then(|tasks| tasks.get(&old.task))
-            .cloned()
-            .unwrap_or_default();
-        let judgement = match self.verdict(&trace, new, project)? {
-            Verdict::Same => Judgement::Keep,
-            _ if accepts => Judgement::KeepWith(self.renewed(&trace, new, project)?),
-            Verdict::Changed(what) => return Ok(Judgement::Run(RunReason::Changed, what)),
-            Verdict::Unobserved => return Ok(Judgement::Run(RunReason::Unobserved, String::new())),
-            Verdict::Unknown => return Ok(Judgement::Run(RunReason::NotCompared, String::new())),
-        };
-        let parts = trace.iter().filter_map(|part| self.traces[part].as_ref());
-        self.gaps.extend(parts.flat_map(|part| part.gaps.iter().cloned()));
-        self.gaps.extend(trace.is_empty().then(|| UNOBSERVED.to_owned()));
+        let trace = self.jobs.get(&old.job).and_then(|tasks| tasks.get(&old.task));
+        let trace = trace.cloned().unwrap_or_default();
+        let judgement = self.judge_trace(&trace, new, project, accepts)?;
+        if !matches!(judgement, Judgement::Run(..)) {
+            self.add_gaps(&trace);
+        }
         Ok(judgement)
+    }
+
+    /// Compares what a task has read with what a task of the `new` job would find.
+    pub fn judge_trace(
+        &mut self,
+        trace: &[FileId],
+        new: &JobDescription,
+        project: ProjectStates<'_>,
+        accepts: bool,
+    ) -> Result<Judgement, ClientError> {
+        for part in trace {
+            self.traces.entry(*part).or_default();
+        }
+        Ok(match self.verdict(trace, new, project)? {
+            Verdict::Same => Judgement::Keep,
+            _ if accepts => Judgement::KeepWith(self.renewed(trace, new, project)?),
+            Verdict::Changed(what) => Judgement::Run(RunReason::Changed, what),
+            Verdict::Unobserved => Judgement::Run(RunReason::Unobserved, String::new()),
+            Verdict::Unknown => Judgement::Run(RunReason::NotCompared, String::new()),
+        })
+    }
+
+    /// Remembers what the observer of a result that is kept has not seen.
+    pub fn add_gaps(&mut self, trace: &[FileId]) {
+        let gaps = Vec::from_iter(self.parts(trace).flat_map(|part| part.gaps.iter().cloned()));
+        self.gaps.extend(gaps);
+        self.gaps.extend(trace.is_empty().then(|| UNOBSERVED.to_owned()));
     }
 
     /// Returns what was not compared of the results that were kept since the last call.
@@ -178,7 +226,7 @@ impl<'a> ReadCheck<'a> {
 
     fn verdict(
         &mut self,
-        trace: &TaskTrace,
+        trace: &[FileId],
         new: &JobDescription,
         project: ProjectStates<'_>,
     ) -> Result<Verdict, ClientError> {
@@ -250,7 +298,7 @@ impl<'a> ReadCheck<'a> {
     /// present states, so that a further change counts.
     fn renewed(
         &mut self,
-        trace: &TaskTrace,
+        trace: &[FileId],
         new: &JobDescription,
         project: ProjectStates<'_>,
     ) -> Result<Vec<Output>, ClientError> {

@@ -5,21 +5,24 @@ use std::collections::BTreeMap;
 use proto::flow::{self, REPORT_OUTPUT, Report};
 use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;
+use serde::{Deserialize, Serialize};
 use template::pattern::Pattern;
 
 use super::output_paths::output_path;
+use super::outputs::{content_id, output_length};
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 
 /// The outputs of a done task.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepResult {
     pub report: Report,
+    /// In the order of their names.
     outputs: Vec<Output>,
 }
 
 /// A file or folder.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct OutputMatch {
     pub path: Vec<u8>,
     /// Their names continue that path. So that of a single file is empty.
@@ -55,7 +58,39 @@ impl StepResult {
             let bytes = client.read_output(&outputs.remove(position))?;
             report = flow::decode(&bytes).ok_or(ClientError::OtherAnswer)?;
         }
+        outputs.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(StepResult { report, outputs })
+    }
+
+    /// Replaces each packed content with its UUID.
+    pub(crate) fn into_digests(mut self) -> Result<StepResult, ClientError> {
+        for output in &mut self.outputs {
+            output.content =
+                OutputContent::File { file: content_id(output)?, length: output_length(output) };
+        }
+        Ok(self)
+    }
+
+    /// Returns the outputs whose names begin with some bytes.
+    fn beginning_with<'a>(&'a self, start: &'a [u8]) -> impl Iterator<Item = &'a Output> {
+        let first = self.outputs.partition_point(|output| &output.name[..] < start);
+        self.outputs[first..].iter().take_while(move |output| output.name.starts_with(start))
+    }
+
+    /// Returns the one of [`StepResult::matches`] that has this path.
+    #[must_use]
+    pub fn at(&self, path: &[u8]) -> Option<OutputMatch> {
+        if let Ok(text @ ("" | "stdout" | "stderr")) = str::from_utf8(path) {
+            return self.matches(text).pop();
+        }
+        let folder = [path, b"/"].concat();
+        let itself = self.beginning_with(path).take_while(|output| output.name == path);
+        let inside = |output: &Output| Output {
+            name: output.name.get(folder.len()..).unwrap_or_default().to_vec(),
+            ..output.clone()
+        };
+        let outputs = Vec::from_iter(itself.chain(self.beginning_with(&folder)).map(inside));
+        (!outputs.is_empty()).then(|| OutputMatch { path: path.to_vec(), outputs })
     }
 
     /// Returns the matches of a pattern, with numbers in their order. The empty pattern gives one folder of all
@@ -92,13 +127,11 @@ impl StepResult {
     /// Returns the indexes that the task has made of one of its files.
     #[must_use]
     pub fn indexes_of(&self, file: &OutputMatch) -> Vec<OutputMatch> {
-        let paths = flow::index_paths(&file.path);
-        let indexes = self.outputs.iter().filter(|output| paths.contains(&output.name));
+        let mut paths = flow::index_paths(&file.path);
+        paths.sort();
+        let indexes = paths.iter().filter_map(|path| self.at(path));
         indexes
-            .map(|index| OutputMatch {
-                path: index.name.clone(),
-                outputs: vec![Output { name: Vec::new(), ..index.clone() }],
-            })
+            .filter(|index| matches!(&index.outputs[..], [only] if only.name.is_empty()))
             .collect()
     }
 
@@ -131,7 +164,8 @@ impl StepResult {
 }
 
 /// Makes `part2` sort before `part10`.
-fn with_padded_numbers(path: &[u8]) -> Vec<u8> {
+#[must_use]
+pub fn with_padded_numbers(path: &[u8]) -> Vec<u8> {
     let mut padded = Vec::new();
     for run in path.chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit()) {
         if run[0].is_ascii_digit() {

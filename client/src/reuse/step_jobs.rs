@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use node::logic::range_set::RangeSet;
-use proto::description::{After, FullDescription, Input};
-use proto::flow::{KEEPING_INPUT, TaskAddress};
+use proto::description::{FullDescription, Input};
+use proto::flow::KEEPING_INPUT;
 use proto::ids::{FileId, JobId};
 use proto::messages::part::ReusedRange;
 use proto::name::Pointer;
-use proto::segment::Output;
 use proto::status::TaskState;
 
 use super::fingerprint::{Fingerprint, fingerprint_of};
@@ -17,39 +16,35 @@ use super::plan::{Decision, TaskPlan};
 use crate::connection::blocking::Client;
 use crate::error::ClientError;
 use crate::jobs::submission::{TOO_LONG, of_pointer};
-use crate::jobs::task_list::TaskList;
 use crate::logic::jobs::Submission;
 use crate::logic::whole::WholeJob;
 use crate::notes::RunReason;
+use crate::planning::NewTasks;
+
+/// The bound of an open job.
+const OPEN_JOB_TASKS: u64 = u32::MAX as u64;
 
 /// What a step's job has beyond its template.
 #[derive(Debug)]
 pub struct StepJob {
     pub job: JobId,
-    pub rows: TaskList,
-    /// The earlier result that each task takes.
-    pub reused: Vec<Option<TaskAddress>>,
-    /// See [`StepTask::renewed_trace`](super::StepTask::renewed_trace).
-    pub renewed_traces: BTreeMap<u32, Vec<Output>>,
-    /// True if a worker of release 0.5.0 would give its tasks other arguments.
-    pub needs_format_6: bool,
+    /// The tasks of the first round.
+    pub task_count: u64,
+    pub is_open: bool,
     pub plan: FileId,
-    /// The tree with that plan and all files that it names.
+    /// The tree with that plan and all files that its tasks may name.
     pub files: Pointer,
-    pub read_jobs: BTreeSet<JobId>,
-    /// Those of which each task reads only the one with its own number.
-    pub followed_jobs: Vec<JobId>,
+    pub read_jobs: Vec<JobId>,
     pub releases: Vec<JobId>,
 }
 
-/// Such a job, with all its files stored.
+/// The earlier results of some new tasks, in segments of their own job.
 #[derive(Debug)]
-pub struct PreparedStep {
-    /// The tasks whose earlier results cannot be had. If there are any, the flow needs another plan.
-    pub lost: Vec<usize>,
-    submission: Submission,
-    ranges: Vec<ReusedRange>,
-    oldest_us: u64,
+pub struct CopiedResults {
+    /// The keys of those that cannot be had. If there are any, the flow needs another plan.
+    pub lost: Vec<u128>,
+    pub ranges: Vec<ReusedRange>,
+    pub oldest_us: u64,
 }
 
 impl Client {
@@ -85,55 +80,58 @@ impl Client {
         Ok(usable)
     }
 
-    pub fn prepare_step(
-        &self,
-        template: &Submission,
-        step: StepJob,
-    ) -> Result<PreparedStep, ClientError> {
-        let sources =
-            Vec::from_iter(BTreeSet::from_iter(step.reused.iter().flatten().map(|old| old.job)));
-        let decide = |old: &Option<TaskAddress>| match old {
-            Some(old) => Decision::Reused {
-                source: sources.partition_point(|job| *job < old.job) as u16,
-                task: old.task as u32,
-            },
-            None => Decision::Run(RunReason::New),
+    pub fn copy_reused(&self, new: &NewTasks) -> Result<CopiedResults, ClientError> {
+        let reused = || {
+            let numbered = (new.first_task as usize..).zip(&new.reused);
+            numbered.filter_map(|(task, old)| Some((task, old.as_ref()?)))
         };
-        let mut plan = TaskPlan {
-            decisions: step.reused.iter().map(decide).collect(),
-            sources: sources.iter().map(|job| self.whole(*job)).collect::<Result<_, _>>()?,
-            renewed_traces: step.renewed_traces,
-            ..TaskPlan::default()
-        };
-        let ranges = self.copy_results(step.job, &mut plan)?;
-        let is_lost = |task: &usize| plan.decisions[*task] != decide(&step.reused[*task]);
-        let lost = (0..step.reused.len()).filter(is_lost).collect();
-
-        let full = self.description_of(template)?;
-        let mut options = full.options();
-        options.columns = Some(Vec::new());
-        options.step_plan = Some(step.plan);
-        options.quotes_values |= step.needs_format_6;
-        // The workers decide for each task what a failure before it means.
-        options.after =
-            step.read_jobs.into_iter().map(|job| After { job, is_any_end: true }).collect();
-        options.after_each = step.followed_jobs;
-        options.releases = step.releases;
-        let mut description = full.description;
-        description.lines = Some(self.put_list(&step.rows)?);
-        description.inputs.push(Input::whole(KEEPING_INPUT, of_pointer(step.files)));
-        let submission = self.submission_with(
-            step.job,
-            step.reused.len() as u64,
-            (description, &options),
-            template.program.clone(),
-        )?;
-        Ok(PreparedStep { lost, submission, ranges, oldest_us: plan.oldest_us() })
+        let mut plan = TaskPlan::default();
+        let mut positions = BTreeMap::new();
+        for job in BTreeSet::from_iter(reused().map(|(_, old)| old.from.job)) {
+            match self.whole(job) {
+                Err(error) if error.is_of_missing_job() => {}
+                whole => {
+                    positions.insert(job, plan.sources.len() as u16);
+                    plan.sources.push(whole?);
+                }
+            }
+        }
+        for (task, old) in reused() {
+            plan.decisions.resize(task + 1, Decision::Run(RunReason::New));
+            if let Some(&source) = positions.get(&old.from.job) {
+                plan.decisions[task] = Decision::Reused { source, task: old.from.task as u32 };
+            }
+            plan.renewed_traces.extend(old.renewed_trace.clone().map(|trace| (task as u32, trace)));
+        }
+        let ranges = self.copy_results(new.job, &mut plan)?;
+        let lost = reused().filter(|(task, _)| matches!(plan.decisions[*task], Decision::Run(_)));
+        let lost = lost.map(|(_, old)| old.key).collect();
+        Ok(CopiedResults { lost, ranges, oldest_us: plan.oldest_us() })
     }
 
     /// `round` is that of garbage collection before the first file was stored.
-    pub fn submit_step(&self, step: PreparedStep, round: u64) -> Result<(), ClientError> {
-        self.submit_with_ranges(step.submission.with_files_of(round), &step.ranges, step.oldest_us)
+    pub fn submit_step(
+        &self,
+        template: &Submission,
+        step: StepJob,
+        copied: &CopiedResults,
+        round: u64,
+    ) -> Result<(), ClientError> {
+        let full = self.description_of(template)?;
+        let mut options = full.options();
+        options.step_plan = Some(step.plan);
+        options.first_task_count = step.is_open.then_some(step.task_count);
+        options.read_jobs = step.read_jobs;
+        options.releases = step.releases;
+        let mut description = full.description;
+        description.inputs.push(Input::whole(KEEPING_INPUT, of_pointer(step.files)));
+        let submission = self.submission_with(
+            step.job,
+            if step.is_open { OPEN_JOB_TASKS } else { step.task_count },
+            (description, &options),
+            template.program.clone(),
+        )?;
+        self.submit_with_ranges(submission.with_files_of(round), &copied.ranges, copied.oldest_us)
     }
 
     /// Returns a description with the part that is stored as a file.

@@ -207,8 +207,8 @@ options! {
     /// In the jobs of `remuda run` of format 5: the folder inside [`WORKDIR_INPUT`] in which tasks started. Workers
     /// refuse such jobs.
     28 sent_folder: Option<Vec<u8>> => Results,
-    /// For a step of a flow: the file of its [`StepPlan`](crate::flow::StepPlan).
-    29 step_plan: Option<FileId> => Results,
+    /// For a flow's step of format 5: the file of its plan. Workers refuse such jobs.
+    29 step_plan_of_format_5: Option<FileId> => Results,
     /// The owner's jobs with temporary outputs. All their readers are submitted, so each is forgotten once it and
     /// they have succeeded.
     30 releases: Vec<JobId> => Execution,
@@ -230,6 +230,15 @@ options! {
     /// The entries that [`WORKDIR_INPUT`] lacks, each followed by some that it holds. Those of folders end in a slash.
     /// A task that uses one fails, so no result depends on them.
     38 left_out: Vec<Vec<u8>> => Execution,
+    /// For a step of a flow: the file of its [`StepPlan`](crate::flow::StepPlan).
+    39 step_plan: Option<FileId> => Results,
+    /// For an open job: the number of tasks with which it begins. That of its submission is only a bound. A retry
+    /// is never open.
+    40 first_task_count: Option<u64> => Execution,
+    /// For the planner of a flow: the open jobs to which it appends tasks. They close when it ends.
+    41 planned_jobs: Vec<JobId> => Execution,
+    /// The jobs whose results its tasks may read, and for which it does not wait.
+    42 read_jobs: Vec<JobId> => Execution,
 }
 
 /// Returns the data format that introduced a setting.
@@ -290,7 +299,19 @@ impl Options {
     /// Returns true if a running task may be stopped and queued again.
     #[must_use]
     pub fn may_requeue(&self) -> bool {
-        self.checkpoint.is_some() || self.is_preemptible
+        self.checkpoint.is_some() || self.is_preemptible || self.is_planner()
+    }
+
+    /// Returns true if the job is a step of a flow.
+    #[must_use]
+    pub fn is_step(&self) -> bool {
+        self.step_plan.or(self.step_plan_of_format_5).is_some()
+    }
+
+    /// Returns true if the job's task plans a flow. That takes no slot.
+    #[must_use]
+    pub fn is_planner(&self) -> bool {
+        !self.planned_jobs.is_empty()
     }
 
     /// Returns the time that a worker must have left to start a task, or 0.
@@ -303,7 +324,8 @@ impl Options {
 
     /// Returns the jobs that the job waits for or reads.
     pub fn needed_jobs(&self) -> impl Iterator<Item = JobId> {
-        self.after.iter().map(|it| it.job).chain(self.results.iter().map(|it| it.job))
+        let awaited = self.after.iter().map(|it| it.job);
+        awaited.chain(self.results.iter().map(|it| it.job)).chain(self.read_jobs.iter().copied())
     }
 
     /// Returns true if a job with these patterns of `--output` keeps all that its tasks leave. Beside secrets,

@@ -107,7 +107,12 @@ impl FullDescription {
 impl Options {
     /// Checks the options of a description, or of the stored file that holds the rest of it.
     pub fn validate(&self, description: &JobDescription) -> Result<(), Invalid> {
-        let count = self.after.len().max(self.results.len());
+        demand!(
+            self.planned_jobs.len() <= limits::PLANNED_JOBS,
+            "a flow has at most {} steps that wait for others",
+            limits::PLANNED_JOBS
+        );
+        let count = self.after.len().max(self.results.len()).max(self.read_jobs.len());
         demand!(
             count <= limits::AWAITED_JOBS,
             "a job can wait for at most {} jobs, not {count}: put a job in between",
@@ -146,6 +151,7 @@ impl Options {
                 plan.is_valid()
                     && self.start == Start::Scratch
                     && self.checkpoint.is_none()
+                    && self.step_plan_of_format_5.is_none()
                     && self.step_plan.is_none(),
                 "the job's mirror does not fit its other settings"
             );

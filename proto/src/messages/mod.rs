@@ -19,6 +19,7 @@ pub mod keyspace;
 pub mod lock;
 pub mod loss;
 pub mod node;
+pub mod open;
 pub mod owner;
 pub mod part;
 pub mod raft;

@@ -219,8 +219,13 @@ impl LastRun {
                     Ok([_]) => quoted(format!("{step}/{row}").trim_end_matches('/')),
                     _ => task.clone().unwrap_or_default(),
                 };
+                let logs = if task.is_empty() {
+                    String::new()
+                } else {
+                    format!("see what it printed: remuda logs --file {file} {task}\n      ")
+                };
                 Err(Failure::failed(report::failure(&self.cluster, status)).hint(format!(
-                    "see all rows: remuda status --file {file}\n      see what it printed: remuda logs --file {file} {task}\n      the next run keeps all that is done"
+                    "see all rows: remuda status --file {file}\n      {logs}the next run keeps all that is done"
                 )))
             }
             state => Err(Failure::failed(format!("the flow {} is {state}", status.flow))
@@ -267,11 +272,7 @@ impl LastRun {
                     output::note(Code::Progress, &format!("{} has ended", step.name));
                 }
             }
-            let Some(job) =
-                status.steps.iter().find(|step| !step.has_ended).and_then(|step| step.jobs.last())
-            else {
-                continue;
-            };
+            let Some(job) = status.awaited_job else { continue };
             for finding in lookout.look(clock.now(), &self.cluster, JobId(job.as_u128())) {
                 // No larger worker will come to the project's own servers.
                 if self.worker.is_some() && finding.too_large.is_some() {

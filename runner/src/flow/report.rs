@@ -37,7 +37,7 @@ pub(super) fn planned(step: &PlannedStep) -> String {
             parts.push(format!("{count} {what}"));
         }
     }
-    let unit = if step.is_dynamic { ", with a task for each piece" } else { "" };
+    let unit = if step.is_dynamic { ", with further rows at run time" } else { "" };
     if parts.is_empty() {
         parts.push("no rows".to_owned());
     }

@@ -18,6 +18,7 @@ use super::heirloom::Heirloom;
 use super::id::node_id;
 use super::jobs::{LINKS, deliver_to_client, edge_of};
 use super::long_task::LongTask;
+use super::planner::Planner;
 use super::script::{Driver, Script, Steps, Stop};
 use super::spec::{Start, masters};
 use super::stored_folder::store_folder;
@@ -39,6 +40,8 @@ enum Action {
     PassOn(JobId),
     /// Runs an attempt of the task with checkpoints.
     Attempt(u8),
+    /// Makes a round of the planner.
+    Round(u8),
 }
 
 pub(crate) struct FolderClient {
@@ -51,13 +54,18 @@ pub(crate) struct FolderClient {
     action: Action,
     has_name: bool,
     heirloom: Heirloom,
-    /// If it is set, it takes the turns of the heirloom.
+    /// If one of these is set, it takes the turns of the heirloom.
     long_task: Option<LongTask>,
+    planner: Option<Planner>,
     now: Instant,
 }
 
 impl FolderClient {
-    pub(crate) fn start(has_checkpoints: bool, start: &Start<'_>) -> FolderClient {
+    pub(crate) fn start(
+        has_checkpoints: bool,
+        has_planner: bool,
+        start: &Start<'_>,
+    ) -> FolderClient {
         let mut rng = Rng::with_seed(start.seed);
         FolderClient {
             edge: edge_of(node_id(b'n', 0, start.life << 16), 1, start.limits),
@@ -67,6 +75,7 @@ impl FolderClient {
             action: Action::Change(rng.u64(LASTING_FILES..)),
             heirloom: Heirloom::new(start.planted),
             long_task: has_checkpoints.then(|| LongTask::new(start.planted)),
+            planner: has_planner.then(|| Planner::new(start.planted)),
             has_name: false,
             now: start.now,
             rng,
@@ -112,6 +121,10 @@ impl Tier for FolderClient {
                             .long_task
                             .as_mut()
                             .map_or(Ok(()), |it| it.attempt(steps, choice, requests)),
+                        Action::Round(choice) => self
+                            .planner
+                            .as_mut()
+                            .map_or(Ok(()), |it| it.round(steps, choice, requests)),
                         Action::PassOn(job) => self.heirloom.pass_on(steps, job, requests),
                     });
                 if result != Err(Stop::Waits) {
@@ -119,6 +132,9 @@ impl Tier for FolderClient {
                     self.action = match self.rng.u8(..6) {
                         1 | 2 if self.has_name && self.long_task.is_some() => {
                             Action::Attempt(self.rng.u8(..))
+                        }
+                        1 | 3 if self.has_name && self.planner.is_some() => {
+                            Action::Round(self.rng.u8(..))
                         }
                         1 | 2 if self.has_name => Action::PassOn(JobId(self.rng.u128(1..))),
                         3.. if self.has_name => Action::Sweep,

@@ -93,7 +93,7 @@ pub(crate) enum ProcessSpec {
         place: usize,
     },
     /// A client that changes a named folder, and asks for garbage collection.
-    FolderClient { has_checkpoints: bool },
+    FolderClient { has_checkpoints: bool, has_planner: bool },
     /// A client that repeatedly takes one lock.
     LockClient {
         /// The zero-based index among the lock clients.

@@ -22,7 +22,10 @@ impl World {
         specs.extend([
             ProcessSpec::Balancer { place: 0 },
             worker(0, 1),
-            ProcessSpec::FolderClient { has_checkpoints: seed % 4 == 2 },
+            ProcessSpec::FolderClient {
+                has_checkpoints: seed % 4 == 2,
+                has_planner: seed.is_multiple_of(4),
+            },
         ]);
         let mut swarm = Swarm::calm();
         (swarm.grace, swarm.fewer_after) = (second.times(rng.u64(4..12)), Some(second));

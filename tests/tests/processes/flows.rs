@@ -2,6 +2,7 @@
 
 mod file;
 mod inspection;
+mod planning;
 mod reads;
 
 use crate::support::cluster::Cluster;
@@ -11,8 +12,9 @@ const FUNCTIONS: &str = r#"export REMUDA_CLUSTER=$PWD/.remuda; top=$PWD; mkdir p
 begin() { printf '%s\n' 'flow = "f"' "$@" >f.toml; }
 step() { printf '%s\n' '[[job]]' "name = '$1'" "shell = '''$2'''" "${@:3}" >>f.toml; }
 flow() { remuda run --file f.toml "$@" 2>said || echo "exit $?"; cat said >&2; }
-new() { remuda run --file f.toml --dry-run "$@" | grep -o '^.* to run' | xargs; }
-why() { remuda run --file f.toml --dry-run "$@" | sed -n 's/ to run.*; [0-9]*//p' | sed "s,$top/,,g"; }
+new() { remuda run --file f.toml --dry-run "$@" | grep -oE '^.* (to|may) run' | xargs; }
+why() { remuda run --file f.toml --dry-run "$@" | sed -En 's/ (to|may) run.*; [0-9]*//p' | sed "s,$top/,,g"; }
+job() { remuda jobs | grep -o " f\.$1\.[0-9a-f]*" | xargs; }
 here() { unset REMUDA_CLUSTER; export REMUDA_RUN_IDLE=5s; trap 'remuda dev stop --dir .remuda-flows/local-*/cluster >&2 || true' EXIT; }
 begin
 "#;
@@ -165,7 +167,7 @@ fn a_failure_blocks_its_readers_unless_it_skips_the_row() {
         new; flow; xargs <out/all
         step pipe 'false | true; true'; flow
         begin; step list 'false && true; true'; flow; begin; step question '[ -e none ] && true; true'; flow"#,
-        "exit 1\na c\n1\nmake: 1 to run copy: 1 to run all: 1 to run\nexit 1\na c\nincomplete\ncopy: 1 to run all: 1 to run\na b c\nexit 1\nexit 1\n",
+        "exit 1\na c\n1\nmake: 1 to run copy: 1 to run all: 1 to run\nexit 1\na c\nincomplete\ncopy: 1 to run all: 1 may run\na b c\nexit 1\nexit 1\n",
     );
 }
 
@@ -177,11 +179,11 @@ fn a_notice_is_printed_and_outlasts_its_temporary_step() {
         step next 'cat {input:a} >out' 'input = "a=job:first/out"' 'output = "out"' 'temporary = true'
         step kept 'cat {input:a} >out' 'input = "a=job:next/out"' 'output = "out"'
         step last 'cat {input:a}' 'input = "a=job:kept/out"'
-        named() { grep 'left running' | cut -d: -f2,4 | xargs; }
-        flow; grep -c 'kept.*left running' said
+        named() { grep 'left running' | cut -d: -f2 | xargs; }
+        flow; grep -c 'first.*left running' said
         until test $(remuda status --file f.toml 2>&- | grep -c dropped) = 2; do sleep 0.2; done
         flow; named <said; for command in status wait get; do remuda $command --file f.toml 2>&1 | named; done"#,
-        &format!("1\n{}", "[killed_processes] kept: in its source first\n".repeat(4)),
+        &format!("1\n{}", "[killed_processes] first\n".repeat(4)),
     );
 }
 
@@ -225,7 +227,7 @@ fn temporary_outputs_stay_for_a_failed_reader_and_then_go_without_a_client() {
         flow; remuda ring sweep --wait >&2; new; touch $top/ok; remuda submit --file f.toml
         while remuda jobs | grep f.big >&2; do sleep 0.1; done
         remuda ring sweep --wait >&2; remuda check >&2; new; flow; cat sum; grep -o 'big has.*' said; new --fresh quick"#,
-        "exit 1\nsum: 1 to run\n\n399998\nbig has skipped n=2: exit code 9\nbig: 3 to run quick: 1 to run sum: 1 to run\n",
+        "exit 1\nsum: 1 to run\n\n399998\nbig has skipped n=2: exit code 9\nbig: 2 to run quick: 1 to run\n",
     );
 }
 
@@ -410,10 +412,8 @@ fn a_group_leaves_out_what_its_filter_has_skipped() {
     prints(
         r#"step make 'echo {s}{l}' 'param = { s = "a,b", l = "1,2" }'; step check '[ {s}{l} != a2 ]' 'rows = "make"' 'skip-on = 1'
         step merge 'cat {inputs:x}' 'rows = "check"' 'group-by = "s"' 'input = "x=job:make/stdout"' 'get = "stdout={s}"'
-        flow; cat a b | xargs; step quoted 'echo {s:q}' 'rows = "make"'; flow
-        begin; step split 'touch p1' 'output = "p*"'; for name in x y; do step $name true 'each-file = "job:split/p*"'; done
-        step both 'cat {inputs:y}' 'rows = "x"' 'input = "y=job:y/stdout"'; flow; grep -c 'pieces of y' said"#,
-        "a1 b1 b2\nexit 2\nexit 2\n1\n",
+        flow; cat a b | xargs; step quoted 'echo {s:q}' 'rows = "make"'; flow"#,
+        "a1 b1 b2\nexit 2\n",
     );
 }
 
@@ -424,8 +424,8 @@ fn moved_lanes_run_nothing_and_a_sheet_keeps_its_own_name() {
         echo 'split -l 1 $1 part' >cut.sh; begin 'vars = { script = "cut.sh" }'
         step merge 'cat {inputs:x} >all; bash {var:script} all' 'table = "s.csv"' 'group-by = "name"' 'input = "x={fastq}"' 'output = "part*"'
         step work 'echo {name} {stem}' 'each-file = "job:merge/part*"' 'up-to = 3' 'get = "stdout=out/{name}-{stem}"'
-        flow; grep . out/*; mv old new; sed -i s/old/new/ s.csv; remuda run --file f.toml --dry-run | grep -c ": 1 reused""#,
-        "out/ann-partaa:ann partaa\nout/ann-partab:ann partab\n2\n",
+        flow; grep . out/*; mv old new; sed -i s/old/new/ s.csv; remuda run --file f.toml --dry-run"#,
+        "out/ann-partaa:ann partaa\nout/ann-partab:ann partab\nmerge: 1 reused\nwork: 2 reused\n",
     );
 }
 

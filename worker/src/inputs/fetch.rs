@@ -103,11 +103,7 @@ impl Fetch<'_> {
         }
         let lines = spec.description.lines;
         let lines = lines.map(|lines| LineReader::new(self.client.clone(), lines));
-        let step = spec
-            .options
-            .step_plan
-            .map(|plan| StepInputs::read(self.client, plan, spec.reader()))
-            .transpose()?;
+        let step = StepInputs::read(self.client, &spec)?;
         let mut copied_folders = vec![inputs.clone(), self.folder.join(read_only::RESULTS)];
         copied_folders.retain(|folder| {
             folder.starts_with(&self.folder)

@@ -79,7 +79,7 @@ impl Worker {
         let attempt = request.attempt;
         let assignment = request.assignment;
         match spec {
-            Ok(spec) if is_walk || self.takes_as_question(&spec, &tasks) => {
+            Ok(spec) if is_walk || self.needs_no_slot(&spec, &tasks) => {
                 self.start_without_slot(
                     now,
                     WaitingRange { spec, tasks, attempt, assignment },

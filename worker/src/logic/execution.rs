@@ -76,7 +76,9 @@ impl Worker {
         let job = started.spec.job;
         let attempt = started.attempt;
         let task = started.tasks.start;
-        let job_task_count = started.spec.task_count;
+        // An open job states only a bound.
+        let is_open = started.spec.options.first_task_count.is_some();
+        let job_task_count = if is_open { task + 1 } else { started.spec.task_count };
         let description = &started.spec.description;
         debug_assert_eq!(task, end.task.0, "a slot's tasks end in order");
         // The masters' internal jobs have no accounting.
@@ -262,13 +264,15 @@ impl Worker {
         }
     }
 
-    /// Returns true for the question of a transfer, unless too many run already.
-    pub(super) fn takes_as_question(&self, spec: &JobSpec, tasks: &Range<u64>) -> bool {
-        let job = &spec.description;
-        job.is_question(&spec.options) && *tasks == (0..1) && self.held.question_count() < QUESTIONS
+    /// Returns true for the question of a transfer, unless too many run already, and for a planner. In a slot,
+    /// that would hold up the tasks that it waits for.
+    pub(super) fn needs_no_slot(&self, spec: &JobSpec, tasks: &Range<u64>) -> bool {
+        let is_question = spec.description.is_question(&spec.options);
+        *tasks == (0..1)
+            && (spec.options.is_planner() || is_question && self.held.question_count() < QUESTIONS)
     }
 
-    /// Starts the walk of garbage collection, or a question, at once. Its slot counts as lent from the
+    /// Starts the walk of garbage collection, a question or a planner at once. Its slot counts as lent from the
     /// start, so it takes nothing from the tasks.
     pub(super) fn start_without_slot(
         &mut self,

@@ -120,6 +120,11 @@ impl TaskInventory {
             || self.ended.keys().any(|(_, _, of)| *of <= assignment)
     }
 
+    /// Returns true if a slot has a task. A planner only waits for those of others.
+    pub(super) fn has_work(&self) -> bool {
+        self.started.values().any(|range| !range.spec.options.is_planner())
+    }
+
     /// Returns the number of running questions of transfers.
     pub(super) fn question_count(&self) -> usize {
         let specs = self.started.values().map(|range| &range.spec);

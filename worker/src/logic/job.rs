@@ -71,7 +71,7 @@ impl JobSpec {
     /// Returns the inputs that tasks see in `$REMUDA_INPUTS`.
     pub(crate) fn data_inputs(&self) -> impl Iterator<Item = &Input> {
         // The tasks of a flow get their files from its plan.
-        let is_step = self.options.step_plan.is_some();
+        let is_step = self.options.is_step();
         self.description
             .inputs
             .iter()

@@ -165,7 +165,7 @@ impl Worker {
     /// waits for a timer.
     pub(super) fn frame_pause(&self, now: Instant) -> Option<Instant> {
         let until = self.last_frame? + FRAME_PAUSE;
-        let is_busy = self.capacity.is_busy();
+        let is_busy = self.held.has_work();
         let has_more = is_busy && self.stop_at.is_none();
         let is_little = self.results.under_way().is_none() && !self.results.fills_a_frame();
         (now < until && has_more && is_little).then_some(until)
@@ -267,7 +267,7 @@ impl Worker {
         network: &mut Vec<NetworkEffect>,
     ) {
         self.storing.tick(now, network);
-        let is_busy = self.capacity.is_busy();
+        let is_busy = self.held.has_work();
         let is_idle = !is_busy && self.held.waiting_count() == 0;
         self.idle_since = is_idle.then(|| self.idle_since.unwrap_or(now));
         loop {

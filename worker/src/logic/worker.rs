@@ -392,6 +392,10 @@ impl Worker {
         while let Some(written) = self.interruptions.take_due(now) {
             self.report(written);
         }
+        if self.is_drained {
+            // It would hold up the drain for as long as its flow runs.
+            self.requeue(|started| started.spec.options.is_planner(), effects, &mut network);
+        }
         if !self.capacity.is_busy() {
             self.stop_at = self.stop_at.map(|at| at.min(now + STOP_TIMEOUT));
         }
@@ -480,7 +484,7 @@ impl Worker {
     /// Returns true if a slot has a task, even one that waits for other tasks.
     #[must_use]
     pub fn is_busy(&self) -> bool {
-        self.capacity.is_busy()
+        self.held.has_work()
     }
 
     /// Returns the number of free slots.

@@ -12,7 +12,6 @@ use client::{Code, write_notice};
 use mount::TaskReads;
 use node::clock::{Clock, time_of_day};
 use proto::description::{Runtime as RuntimeKind, Start};
-use proto::reads::Trace;
 use proto::segment::CHANGED_PROGRAM;
 use proto::status::{Cause, TaskState};
 
@@ -110,10 +109,6 @@ impl CommandRuntime {
         Observed { around, listed }: Observed<'_>,
         cancel: &Cancel,
     ) -> Result<Ended, RunError> {
-        if !stage.find_step(task, prepared.view())? {
-            stage.add_trace(&self.context.observations, task.spec, Trace::default());
-            return Ok(Ended::SKIPPED);
-        }
         let wake = self.wake.register_with(cancel)?;
         let failed_before = prepared.failed_reads();
         let cache = self.context.inputs.cache().map(FoundCache::new);
@@ -287,7 +282,7 @@ impl CommandRuntime {
                     );
                     folder.explain(&write_notice(Code::NotReused, &text));
                 }
-                stage.add_trace(&context.observations, task.spec, trace);
+                stage.sources.trace = Some(context.observations.encode(task.spec.job, trace));
             }
         }
         if matches!(ended.end, End::Failed { cause: Cause::None, .. })
@@ -439,11 +434,6 @@ impl CommandRuntime {
         // What has filled the disk is no result.
         if ending.cause == Cause::DiskFull {
             stage.sources.leftovers = None;
-        }
-        if ending.state == TaskState::Done
-            && let Some(step) = stage.sources.step.as_mut()
-        {
-            step.take_notices().iter().for_each(|notice| folder.explain(notice));
         }
 
         // A report is yet to be written into that folder.

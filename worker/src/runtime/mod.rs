@@ -21,6 +21,7 @@ mod merge;
 mod mirrors;
 mod noop;
 mod outputs;
+mod planner;
 mod process;
 mod rebuilt;
 mod runtimes;

@@ -16,6 +16,7 @@ use super::inputs::read_wait::patiently;
 use super::live_set::LiveSetRuntime;
 use super::merge::MergeRuntime;
 use super::noop::NoopRuntime;
+use super::planner;
 use super::task::{RemainingTasks, Runtime, Task};
 use crate::inputs::Prepared;
 use crate::logic::TaskEnd;
@@ -159,7 +160,11 @@ impl Runtimes {
         self.context.interpreters.free_devices(task.devices);
         let started = self.context.clock.now();
         let task = Task { started, ..task };
-        let ending = self.of(&task.spec.description.runtime).execute(&task, cancel);
+        let ending = if task.spec.options.is_planner() {
+            planner::execute(&self.context, &task, cancel)
+        } else {
+            self.of(&task.spec.description.runtime).execute(&task, cancel)
+        };
         let wall = self.context.clock.now().since(started);
         ending.at(task.slot, task.index, epoch.as_micros().saturating_add(started.0), wall)
     }

@@ -96,7 +96,7 @@ impl Setup {
         if let Some(step) = &mut stage.sources.step {
             stage.mounted.extend(step.provide(&context.inputs, &context.client, folder, dates)?);
             stage.sources.inputs.push(step.root.clone());
-            arguments = Some(step.arguments(description, options, folder)?);
+            arguments = Some(step.arguments(description, folder)?);
             inputs = folder.scratch().join(INPUTS_FOLDER);
         } else if let Some(view) = view {
             let search = InputSearch {

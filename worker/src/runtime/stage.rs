@@ -70,23 +70,20 @@ impl Stage {
         }
     }
 
-    /// Finds the inputs of a flow's task, once. Returns false if they say that it does not run.
+    /// Finds the inputs of a flow's task, once.
     pub(super) fn find_step(
         &mut self,
         task: &Task<'_>,
         view: Option<&JobInputs>,
-    ) -> Result<bool, RunError> {
+    ) -> Result<(), RunError> {
         if self.sources.step.is_none()
             && let Some(step) = view.and_then(|view| view.step.as_ref())
         {
             let mut found = StepTask::find(step, origin(&task.spec.description, task.index)?)?;
-            // In a step of format 5, these braces are text.
-            if step.project.is_some() {
-                found.add_resources(task.spec.description.cpu_milli, task.memory_bytes);
-            }
+            found.add_resources(task.spec.description.cpu_milli, task.memory_bytes);
             self.sources.step = Some(found);
         }
-        Ok(self.sources.step.as_ref().is_none_or(StepTask::runs))
+        Ok(())
     }
 
     /// Puts the inputs of a flow's task into its working folder.
@@ -162,23 +159,6 @@ impl Stage {
         seen.taken_whole.extend(step.included.tops().into_iter().filter(is_output));
         trace.reads.extend(step.included.reads(&seen));
         (trace, step.included.missed(&seen))
-    }
-
-    /// Makes a trace a part of the task's outputs, if its job is observed.
-    pub(super) fn add_trace(
-        &mut self,
-        observations: &Observations,
-        spec: &JobSpec,
-        mut trace: Trace,
-    ) {
-        if !spec.description.is_observed() {
-            return;
-        }
-        if let Some(step) = &self.sources.step {
-            trace.add(&step.inherited_trace);
-            trace.is_passed_on = step.rules.is_temporary;
-        }
-        self.sources.trace = Some(observations.encode(spec.job, trace));
     }
 
     /// Returns true if the task may have a mount of its own.

@@ -78,8 +78,6 @@ impl Job {
     /// Returns the jobs that a job needs, each with true if it follows that one.
     fn needs(&self, whole: &WholeJob) -> Result<BTreeMap<JobId, bool>> {
         let options = self.client().describe_fully(whole.id())?.0.options();
-        let needed =
-            options.after.iter().map(|it| it.job).chain(options.results.iter().map(|it| it.job));
-        Ok(needed.map(|job| (job, options.after_each.contains(&job))).collect())
+        Ok(options.needed_jobs().map(|job| (job, options.after_each.contains(&job))).collect())
     }
 }

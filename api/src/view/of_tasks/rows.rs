@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use client::{Client, ClientError};
+use client::{Client, ClientError, TaskList};
 use node::logic::numbering::Numbering;
 use proto::description::{Array, Lines, Runtime};
 use proto::ids::{FileId, TaskIndex};
@@ -30,6 +30,8 @@ pub(crate) struct Rows<'a> {
     origins: Numbering,
     /// The offsets and the text of the lines. The items of Python calls are never read.
     lines: Option<[Blocks; 2]>,
+    /// The rows of a flow's step, which has no lines.
+    listed: Option<TaskList>,
     /// The names of the columns of a table; empty if they are not known.
     header: Option<Vec<String>>,
     /// The columns that the command uses. A job of a release before 0.4.0 knows no other names.
@@ -63,10 +65,11 @@ impl Job {
 
     /// Works like [`Job::rows`], for a view that does not need storage otherwise.
     pub(crate) fn rows_at_hand(&self) -> Option<Rows<'_>> {
-        let job = self.client().describe_fully(self.id).ok()?.0.description;
+        let full = self.client().describe_fully(self.id).ok()?.0;
+        let job = &full.description;
         let file = match job.runtime {
             Runtime::Stored { file, .. } => Some(file),
-            Runtime::Command { .. } => job.lines.map(|it| it.offsets),
+            Runtime::Command { .. } => job.lines.map(|it| it.offsets).or(full.options().step_plan),
             _ => None,
         };
         file.is_none_or(|it| self.client().is_at_hand(it, PATIENCE)).then(|| self.rows().ok())?
@@ -79,18 +82,17 @@ impl Job {
         let lines = if matches!(job.runtime, Runtime::Command { .. }) { job.lines } else { None };
         let files =
             |Lines { offsets, text, .. }| [offsets, text].map(|file| Blocks { file, last: None });
+        let listed = client.rows_of_step(self.id, (&job, &options))?;
+        let has_columns = options.columns.is_some() || listed.is_some();
         Ok(Rows {
+            listed,
             client,
             array: job.array,
             origins: Numbering::or_same(job.retry.map(|it| it.tasks)),
             lines: lines.map(files),
             used: options.columns.clone().unwrap_or_default(),
             hidden: options.sent_folder.as_ref().map(|_| PARTIAL_FOLDERS_COLUMN),
-            header: options
-                .columns
-                .map(|_| client.labels(self.id))
-                .transpose()?
-                .map(|it| it.header),
+            header: if has_columns { Some(client.labels(self.id)?.header) } else { None },
             failure: None,
         })
     }
@@ -114,7 +116,7 @@ impl Rows<'_> {
     /// Returns a task as people know it: `sample=s17 dose=3`, its line, or `index=7`. Returns `None`
     /// if the tasks have only their positions.
     pub(crate) fn row(&mut self, task: u64) -> Option<String> {
-        if self.lines.is_none() {
+        if self.lines.is_none() && self.listed.is_none() {
             let is_plain =
                 self.array == Array::default() && self.origins.number(u64::MAX - 1).is_some();
             return (!is_plain).then(|| format!("index={}", self.index(task)));
@@ -171,6 +173,9 @@ impl Rows<'_> {
     /// Returns up to `most` bytes of a task's line, if it has one.
     fn bytes(&mut self, task: u64, most: u64) -> Result<Option<Vec<u8>>> {
         let client = self.client;
+        if let Some(listed) = &self.listed {
+            return Ok(listed.line(self.origin(task)).map(<[u8]>::to_vec));
+        }
         let at = self.origin(task).saturating_mul(8);
         let Some([offsets, text]) = &mut self.lines else { return Ok(None) };
         let offsets = offsets.read(client, at..at.saturating_add(16))?;

@@ -8,6 +8,7 @@ use proto::catalogue::Rule;
 use proto::ids::LogIndex;
 use proto::limits;
 use proto::messages::job::{JobNews, ListEnd};
+use proto::messages::open::TaskAppend;
 use proto::messages::part::ReuseSubmit;
 use proto::messages::task::SegmentCopy;
 use proto::record::{Message, Record, RecordError, set_number};
@@ -54,7 +55,7 @@ impl Exchange {
     ) -> Result<Exchange, NotSendable> {
         let wrong = NotSendable { what: "the request" };
         let layout = Record::first(&record).map_err(|_| wrong)?.layout();
-        let is_large = layout.message_type == ReuseSubmit::TYPE;
+        let is_large = [ReuseSubmit::TYPE, TaskAppend::TYPE].contains(&layout.message_type);
         let limit = if is_large { ReuseSubmit::BYTES } else { limits::QUESTION_BYTES };
         let (rule, reply_type) = match layout.answer {
             Some(answer) if record.len() <= limit => answer,

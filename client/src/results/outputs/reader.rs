@@ -58,17 +58,6 @@ impl ResultReader {
 
     /// Returns the outputs of a task that is done, as its segment lists them.
     pub fn outputs(&self, client: &Client, task: u64) -> Result<Vec<Output>, ClientError> {
-        let mut outputs = self.outputs_with_trace(client, task)?;
-        outputs.retain(|output| !output.is_trace());
-        Ok(outputs)
-    }
-
-    /// Also returns those in which the worker has recorded what the task has read.
-    pub fn outputs_with_trace(
-        &self,
-        client: &Client,
-        task: u64,
-    ) -> Result<Vec<Output>, ClientError> {
         let is_coming = |state: &mut State| {
             state
                 .lacking_segment(task)
@@ -92,7 +81,7 @@ impl ResultReader {
             }
         }
         let mut outputs = state.outputs(client, task)?;
-        outputs.retain(|output| !output.is_notices());
+        outputs.retain(|output| !output.is_notices() && !output.is_trace());
         Ok(outputs)
     }
 
@@ -147,6 +136,11 @@ impl State {
     }
 
     fn outputs(&mut self, client: &Client, task: u64) -> Result<Vec<Output>, ClientError> {
+        if task >= self.whole.task_count() {
+            // An open job may have grown.
+            client.catch_up()?;
+            self.whole = client.whole(self.whole.id())?;
+        }
         if task >= self.whole.task_count() {
             return Err(ClientError::NoTask { job: self.whole.id(), task: TaskIndex(task) });
         }

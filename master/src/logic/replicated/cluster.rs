@@ -13,6 +13,7 @@ mod followers;
 mod grants;
 mod merges;
 mod reused;
+pub(crate) mod rounds;
 mod stopping;
 pub(crate) mod undo;
 mod wholes;
@@ -27,6 +28,7 @@ use imbl::{OrdMap, OrdSet};
 use node::logic::ranges::without;
 pub use proto::FORMAT;
 use proto::ids::{JobId, LogIndex};
+use proto::messages::open::Closing;
 use proto::messages::part::{ReuseSubmit, ReusedRange};
 use proto::name;
 use proto::status::{ErrorCode, JobState, Role, TaskState};
@@ -632,7 +634,11 @@ impl Cluster {
             Ok(resolved) => resolved,
             Err(refusal) => return refusal,
         };
-        let job = Job::new(resolved, digest(record), index, log_time_us);
+        let mut job = Job::new(resolved, digest(record), index, log_time_us);
+        if let Err(refusal) = job.begin_growth(&options, reused.map_or(&[], |(_, ranges)| ranges)) {
+            return refusal;
+        }
+        let is_open = job.growth.closing == Closing::Open;
         self.open_jobs.add(id, &job);
         self.jobs.insert(id, Arc::new(job));
         self.jobs_by_index.insert(index, id);
@@ -644,7 +650,7 @@ impl Cluster {
         self.add_dependencies(id, &options);
         self.review_expiry(id);
         self.limited.add(id, &options);
-        if reused.is_some() || !options.after_each.is_empty() {
+        if reused.is_some() || is_open || !options.after_each.is_empty() {
             self.grant_from_set(id, &options, reused, entry);
         }
         self.wait_for_stops(id, index);

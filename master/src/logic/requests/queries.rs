@@ -24,6 +24,7 @@ use proto::messages::job::{
 use proto::messages::keyspace::KeyRange;
 use proto::messages::loss::LossQuery;
 use proto::messages::node::{NodeEntry, NodeList, RingQuery, RingStatusQuery};
+use proto::messages::open::PageQuery;
 use proto::messages::owner::OwnerQuery;
 use proto::messages::part::{DetailQuery, PartQuery};
 use proto::messages::running::RightQuery;
@@ -106,6 +107,11 @@ pub(crate) fn answer(
             entries.retain(|entry| entry.is_foreign == 0 || reader == Reader::All);
             let list = CheckpointList { index: cluster.applied.0, ..CheckpointList::default() };
             vec![encode(&list, &[bytes_of(&entries)])]
+        }
+        PageQuery::TYPE => {
+            let id = record.read::<PageQuery>()?.job_uuid.into();
+            cluster.refuse_private_job(reader, id)?;
+            vec![cluster.page_list(job(cluster, id)?)]
         }
         RightQuery::TYPE => {
             check_right(&record.read()?, cluster)?;

@@ -16,6 +16,7 @@ use proto::messages::node::{
     FeedPull, LeaseRenew, NodeForget, NodeRegister, RangesLost, RegisterActivate, RingChange,
     SilentWorker, StorageReport, WorkerStopped, WorkersSilent,
 };
+use proto::messages::open::TaskAppend;
 use proto::messages::part::ReuseSubmit;
 use proto::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts};
 use proto::messages::recovery::{BackupQuery, MemberQuery, MemberRemove};
@@ -245,7 +246,7 @@ impl Master {
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) -> Result<(), RecordError> {
-        let is_large = record.message_type() == ReuseSubmit::TYPE;
+        let is_large = [ReuseSubmit::TYPE, TaskAppend::TYPE].contains(&record.message_type());
         let limit = if is_large { ReuseSubmit::BYTES } else { limits::PACKED_FRAME_BYTES };
         if record.length() > limit {
             self.refuse(sender, record, &too_large(record, limit), effects);

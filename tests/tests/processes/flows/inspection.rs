@@ -18,7 +18,7 @@ fn a_local_flow_is_inspected_by_step_and_sample() {
         echo edit >out/a.txt; with explain out/a.txt --json | grep -o 'is_current.*false' | tr -d '" '; with explain in.txt || echo "no origin""#;
     Cluster::home().prints(
         &format!("{FUNCTIONS}{script}"),
-        "1\nexit 1\nb mine\na mine\nb mine\na mine b mine\nno row\nb mine\nexit 1\nexit 2\n2\n1\nmake 1 1 0\ncopy 1 0 1\n1\n\
+        "1\nexit 1\nb mine\na mine\nb mine\na mine b mine\nno row\nb mine\nexit 1\nexit 2\n1\n1\nmake 1 1 0\ncopy 1 0 1\n1\n\
          step     copy sample=a\ncommand  cat {input:m}; : a\ninput    m=job:make[sample=a]/stdout\nis_current:false\nno origin\n",
     );
 }

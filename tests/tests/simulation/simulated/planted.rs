@@ -142,6 +142,7 @@ found! {
     a_reused_output_without_a_stamp_is_found NoStamp 1;
     a_checkpoint_without_a_stamp_is_found UnstampedCheckpoint 10;
     a_checkpoint_by_the_position_in_a_retry_is_found CheckpointByPosition 22;
+    a_planner_that_repeats_rows_is_found StaleRound 4;
     a_lost_attempt_that_enlarges_its_task_is_found LossEnlarges 2;
     a_final_failure_at_the_first_size_is_found FinalFirstSize 2;
     an_outcome_before_its_upload_is_found EarlyUpload 6;

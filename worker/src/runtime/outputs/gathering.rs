@@ -271,7 +271,9 @@ impl<'a> Gathering<'a> {
         let mut unmatched = if is_done { Vec::from_iter(listing.unmatched()) } else { Vec::new() };
         if let Some(step) = &sources.step {
             for position in std::mem::take(&mut unmatched) {
-                if step.runs() && !step.rules.optional_outputs.contains(&sources.given[position]) {
+                if !step.is_skipped()
+                    && !step.rules.optional_outputs.contains(&sources.given[position])
+                {
                     listing.lose(format!(
                         "the task has not made its output {}",
                         sources.patterns[position]

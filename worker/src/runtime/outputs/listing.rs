@@ -15,7 +15,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use client::{Code, write_notice};
 use node::keys::holds_keys_with;
 use proto::description::PATH_BYTES;
 use proto::flow::{self, TimesByPath};
@@ -192,7 +191,8 @@ impl<'a> Listing<'a> {
             cancel,
         };
         listing.add_all(&folder.scratch(), OUTPUTS, Some(0))?;
-        if !listing.patterns.is_empty() && sources.step.as_ref().is_none_or(StepTask::runs) {
+        if !listing.patterns.is_empty() && !sources.step.as_ref().is_some_and(StepTask::is_skipped)
+        {
             let first_match = listing.listed.len();
             listing.leaves_out_old = sources.old.is_some();
             listing.takes_stamps = listing.leaves_out_old || sources.is_in_place;
@@ -213,9 +213,9 @@ impl<'a> Listing<'a> {
             // No file of the task may pass for the report.
             let has_namesake =
                 listing.listed.iter().any(|output| output.name == flow::REPORT_OUTPUT.as_bytes());
-            let oddities = listing.notes.iter().map(|text| write_notice(Code::OddOutput, text));
-            let mut report = step.report_with(folder.remarks.iter().cloned().chain(oddities));
-            report.times = std::mem::take(&mut listing.times);
+            let times = std::mem::take(&mut listing.times);
+            let report =
+                flow::Report { outcome: step.outcome.clone(), times, ..Default::default() };
             if report != flow::Report::default() || has_namesake {
                 listing.add_report(flow::REPORT_OUTPUT, &flow::encode(&report), folder)?;
             }

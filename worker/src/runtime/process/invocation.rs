@@ -14,8 +14,8 @@ use proto::description::{
     NUMBERING_VARIABLE, OBSERVE_VARIABLE, Program, Runtime as RuntimeKind, SLOT_VARIABLE,
     STDIN_INPUT, THREADS_VARIABLE, UMASK_VARIABLE, memory_variable,
 };
-use proto::flow::SearchPath;
 use proto::limits::ARGUMENT_BYTES;
+use proto::mirror::RawPath;
 use proto::status::Cause;
 use template::PlaceholderValues;
 
@@ -90,8 +90,7 @@ impl Invocation<'_> {
         environment.remove(OsStr::new(NUMBERING_VARIABLE));
         environment.remove(OsStr::new(UMASK_VARIABLE));
         environment.remove(OsStr::new(OBSERVE_VARIABLE));
-        let included =
-            self.view.and_then(|view| view.step.as_ref()?.project.as_ref()?.program.as_ref());
+        let included = self.view.and_then(|view| view.step.as_ref()?.plan.project.program.as_ref());
         let mut included = included.map(|path| self.start.join(path));
         let fetched = self.view.and_then(|view| view.program.as_ref());
         // A retry may have another program.
@@ -247,13 +246,11 @@ pub(crate) fn end_variable(
 }
 
 /// Returns the `PATH` for the task of a flow that starts in `start`.
-fn with_scripts(path: &OsStr, changes: &SearchPath, start: &Path) -> OsString {
-    let added = changes.added.iter().map(|folder| start.join(OsStr::from_bytes(folder)));
-    let is_kept =
-        |entry: &PathBuf| !changes.removed.iter().any(|own| own == entry.as_os_str().as_bytes());
-    let kept = std::env::split_paths(path).filter(is_kept);
+fn with_scripts(path: &OsStr, folders: &[RawPath], start: &Path) -> OsString {
+    let added = folders.iter().map(|folder| start.join(folder));
     // That fails only if the worker's folder has a colon in its path.
-    std::env::join_paths(added.chain(kept)).unwrap_or_else(|_| path.to_owned())
+    std::env::join_paths(added.chain(std::env::split_paths(path)))
+        .unwrap_or_else(|_| path.to_owned())
 }
 
 fn not_installed(name: &OsStr) -> RunError {

@@ -74,7 +74,7 @@ impl Observations {
 
     /// Encodes the two parts of a trace. The first has the reads that the job's first task had too.
     pub(crate) fn encode(&self, job: JobId, mut trace: Trace) -> [Vec<u8>; 2] {
-        let mut shared = Trace { is_passed_on: trace.is_passed_on, ..Trace::default() };
+        let mut shared = Trace::default();
         if !trace.reads.is_empty() {
             let first = |known: &mut ObservedJob| {
                 known.first_reads.get_or_insert_with(|| trace.reads.clone().into()).clone()

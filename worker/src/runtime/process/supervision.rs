@@ -52,19 +52,6 @@ pub(crate) struct Ended {
     pub(crate) seen: Option<Box<Seen>>,
 }
 
-impl Ended {
-    /// The end of a task that had no need to start.
-    pub(crate) const SKIPPED: Ended = Ended {
-        end: End::Succeeded,
-        cpu: Duration::ZERO,
-        peak_memory_bytes: 0,
-        left_no_processes: true,
-        was_full: false,
-        has_whole_files: true,
-        seen: None,
-    };
-}
-
 #[derive(Clone, Copy, Debug)]
 enum Phase {
     Running,

@@ -9,23 +9,23 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use client::{Client, Selection};
-use proto::description::{ALL_CPUS, JobDescription, Options};
-use proto::flow::{INPUTS_FOLDER, InputKind, Outcome, Report, Skip, StepRules, words_of_value};
+use proto::description::{ALL_CPUS, JobDescription};
+use proto::flow::{INPUTS_FOLDER, InputKind, Outcome, StepRules, words_of_value};
 use proto::ids::FileId;
 use proto::ids::TaskIndex;
 use proto::limits::ARGUMENT_BYTES;
-use proto::reads::{FileState, State, Trace};
+use proto::reads::{FileState, State};
 use proto::segment::{Output, OutputContent};
 use proto::status::{Cause, OutputKind};
 use proto::time::Duration;
-use template::command::{Filling, fill_arguments};
+use template::command::fill_arguments;
 
 use super::included::Included;
 use super::step_folder::{self, Form};
 use super::step_layout::{StepLayout, lay_out};
 use super::step_times;
 use crate::inputs::dates::{Dates, time_ago};
-use crate::inputs::step::{FoundInputs, StepInputs, invalid};
+use crate::inputs::step::{StepInputs, invalid};
 use crate::inputs::{InputError, Inputs, Shown, missing, unreadable};
 use crate::logic::verdict::End;
 use crate::runtime::cancel::Cancel;
@@ -35,14 +35,10 @@ use crate::runtime::inputs::shown_inputs::{Contents, ShownInputs};
 
 #[derive(Debug, Default)]
 pub(crate) struct StepTask {
-    pub(crate) report: Report,
+    pub(crate) outcome: Outcome,
     pub(crate) rules: StepRules,
     pub(crate) checkpoint: Option<FileId>,
     pub(crate) included: Included,
-    /// The reads of the temporary tasks whose outputs it has.
-    pub(crate) inherited_trace: Trace,
-    step: String,
-    title: String,
     /// The values of its placeholders.
     values: BTreeMap<String, Vec<Vec<u8>>>,
     layout: StepLayout,
@@ -55,28 +51,16 @@ pub(crate) struct StepTask {
 
 impl StepTask {
     pub(crate) fn find(step: &StepInputs, origin: TaskIndex) -> Result<StepTask, InputError> {
-        let FoundInputs { task, report, files, inherited_trace } = step.find(origin)?;
-        let values = report.values.clone().into_iter().chain(task.values);
+        let (task, files) = step.find(origin)?;
+        let words = |(name, value): (String, String)| {
+            (name, words_of_value(&value).into_iter().map(Vec::from).collect())
+        };
         let mut found = StepTask {
             rules: step.plan.rules.clone(),
             checkpoint: task.checkpoint,
-            step: step.plan.name.clone(),
-            title: report.with_pieces(&task.title, " "),
-            values: values
-                .map(|(name, value)| {
-                    (name, words_of_value(&value).into_iter().map(Vec::from).collect())
-                })
-                .collect(),
-            inherited_trace,
-            report,
+            values: task.values.into_iter().map(words).collect(),
             ..StepTask::default()
         };
-        if let Outcome::Skipped { reason } = found.report.outcome.clone() {
-            found.skip(reason);
-        }
-        if !found.runs() {
-            return Ok(found);
-        }
         for input in files.iter().flatten() {
             let is_incomplete = |output: &Output| {
                 output.is_cut || output.kind == OutputKind::Link && output.name.is_empty()
@@ -89,16 +73,9 @@ impl StepTask {
             }
         }
         let mut layout = lay_out(&found.rules.inputs, &files).map_err(invalid)?;
-        for (rule, mut paths) in found.rules.inputs.iter().zip(std::mem::take(&mut layout.paths)) {
-            if rule.kind == InputKind::List {
-                found.values.insert(format!("inputs:{}", rule.name), paths);
-            } else {
-                // In a step of format 5, an absent input is an empty argument.
-                if paths.is_empty() && step.project.is_none() {
-                    paths.push(Vec::new());
-                }
-                found.values.insert(format!("input:{}", rule.name), paths);
-            }
+        for (rule, paths) in found.rules.inputs.iter().zip(std::mem::take(&mut layout.paths)) {
+            let form = if rule.kind == InputKind::List { "inputs" } else { "input" };
+            found.values.insert(format!("{form}:{}", rule.name), paths);
         }
         let first_parts =
             layout.outputs.iter().filter_map(|file| file.name.split(|byte| *byte == b'/').next());
@@ -126,11 +103,8 @@ impl StepTask {
             };
             (output.name.clone().into(), state)
         });
-        found.included = Included::new(
-            found.step.clone(),
-            entries.collect(),
-            step.project.clone().unwrap_or_default(),
-        );
+        found.included =
+            Included::new(step.plan.name.clone(), entries.collect(), step.plan.project.clone());
         found.layout = layout;
         Ok(found)
     }
@@ -147,28 +121,8 @@ impl StepTask {
         }
     }
 
-    pub(crate) fn runs(&self) -> bool {
-        self.report.outcome == Outcome::Ran
-    }
-
-    /// Returns the notices of earlier tasks for which this one must speak, because their jobs will be dropped.
-    pub(crate) fn take_notices(&mut self) -> BTreeSet<String> {
-        if self.rules.is_temporary {
-            BTreeSet::new()
-        } else {
-            std::mem::take(&mut self.report.notices)
-        }
-    }
-
-    /// Returns its report, which passes on the first of its own notices if its job will be dropped.
-    pub(crate) fn report_with(&self, mut notices: impl Iterator<Item = String>) -> Report {
-        let mut report = self.report.clone();
-        if self.rules.is_temporary {
-            let place = format!("{} {}", self.step, self.title);
-            let place = place.trim_end();
-            report.notices.extend(notices.next().map(|it| format!("in its source {place}: {it}")));
-        }
-        report
+    pub(crate) fn is_skipped(&self) -> bool {
+        self.outcome != Outcome::Ran
     }
 
     /// Returns the values for the patterns of outputs. A task's number and its whole row do not reach it.
@@ -238,13 +192,11 @@ impl StepTask {
     pub(crate) fn arguments(
         &self,
         job: &JobDescription,
-        options: &Options,
         folder: &TaskFolder,
     ) -> Result<Vec<Vec<u8>>, InputError> {
         let words = job.runtime.words();
         let lookup = |name: &str| Some(self.values.get(name)?.iter().map(Vec::as_slice).collect());
-        let filling = if options.quotes_values { Filling::Current } else { Filling::StepOfFormat5 };
-        let mut filled = fill_arguments(&words, &lookup, filling).map_err(invalid)?;
+        let mut filled = fill_arguments(&words, &lookup).map_err(invalid)?;
         // With the paths of many rows, the text for a shell outgrows what Linux takes as one argument.
         if let [.., flag, text] = &mut filled[..]
             && words[0] == b"bash"
@@ -271,20 +223,10 @@ impl StepTask {
             End::Failed { exit_code, cause: Cause::None }
                 if self.rules.skip_codes.contains(&exit_code) =>
             {
-                self.skip(format!("exit code {exit_code}"));
+                self.outcome = Outcome::Skipped { reason: format!("exit code {exit_code}") };
                 End::Succeeded
             }
             end => end,
         }
-    }
-
-    fn skip(&mut self, reason: String) {
-        self.report.skips.insert(Skip {
-            step: self.step.clone(),
-            row: self.title.clone(),
-            reason: reason.clone(),
-            is_of_list: false,
-        });
-        self.report.outcome = Outcome::Skipped { reason };
     }
 }

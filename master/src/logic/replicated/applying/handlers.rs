@@ -11,6 +11,7 @@ use proto::messages::job::JobsRead;
 use proto::messages::lock::{LockRelease, LockTake};
 use proto::messages::loss::{LossGiveUp, LossReport};
 use proto::messages::node::NodeDrain;
+use proto::messages::open::TaskAppend;
 use proto::messages::owner::{JobRank, OwnerBytes, OwnerSet};
 use proto::messages::part::{JobLabel, JobReuse, JobTrouble, RetryTasks, ReuseSubmit, TaskCancel};
 use proto::messages::recovery::{BackupHold, MemberRemove};
@@ -66,6 +67,7 @@ pub(crate) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
         JobLimit::TYPE => (5, part_changes::limit(record)?),
         TrashRestore::TYPE => (5, undo::restore(record)?),
         OwnerTransfer::TYPE => (5, transfer::owner_transfer(record)?),
+        TaskAppend::TYPE => (6, part_changes::append(record)?),
         message_type => return Err(RecordError::UnknownType { message_type }),
     })
 }

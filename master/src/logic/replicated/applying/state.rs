@@ -22,6 +22,7 @@ use super::commands::{ClientChange, Command};
 use super::output::Output;
 use crate::logic::replicated::cluster::{Cluster, FORMAT};
 use crate::logic::replicated::work::attempt_logs::{Log, LogKey, with_files};
+use crate::logic::replicated::work::growth::Growth;
 use crate::logic::replicated::work::jobs::Added;
 
 impl StateMachine for Cluster {
@@ -96,6 +97,10 @@ impl StateMachine for Cluster {
         write_piece(&with_files(&snapshot.attempt_logs), &mut bytes, &mut end);
         write_piece(&snapshot.trash, &mut bytes, &mut end);
         write_piece(&snapshot.stops, &mut bytes, &mut end);
+        let growths = snapshot.jobs.iter().map(|(id, job)| (id, &job.growth));
+        let plain = Growth::default();
+        write_piece(&Vec::from_iter(growths.filter(|it| *it.1 != plain)), &mut bytes, &mut end);
+        write_piece(&snapshot.trash.growths(), &mut bytes, &mut end);
         bytes.truncate(end);
         bytes
     }
@@ -136,6 +141,14 @@ impl StateMachine for Cluster {
         }
         cluster.trash = read_piece(&mut bytes)?;
         cluster.stops = read_piece(&mut bytes)?;
+        for (id, growth) in read_piece::<Vec<(JobId, Growth)>>(&mut bytes)? {
+            if let Some(job) = cluster.jobs.get_mut(&id) {
+                Arc::make_mut(job).growth = growth;
+            }
+        }
+        for (index, growth) in read_piece::<Vec<(LogIndex, Growth)>>(&mut bytes)? {
+            cluster.trash.restore_growth(index, growth);
+        }
         if cluster.format > FORMAT || !bytes.is_empty() {
             return Err(RestoreError(format!(
                 "the data has format {}, and this program reads format {FORMAT}: install the \

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use proto::description::{After, Options};
 use proto::ids::{JobId, LogIndex};
 use proto::messages::job::{AwaitedJob, AwaitedList};
+use proto::messages::open::Closing;
 use proto::record::encode;
 use proto::status::{ErrorCode, JobState};
 use proto::wire::bytes_of;
@@ -235,6 +236,9 @@ impl Cluster {
 
     /// Returns true if all tasks of job `id` are done, in the job itself or in retries.
     pub(super) fn is_whole_done(&self, id: JobId) -> bool {
+        if self.jobs.get(&id).is_some_and(|job| job.growth.closing != Closing::Complete) {
+            return false;
+        }
         self.jobs.get(&self.effective_job(id)).is_some_and(|job| job.state == JobState::Done)
             || self.follows(Rule::AddsUpRetries) && self.is_done_in_parts(id)
     }

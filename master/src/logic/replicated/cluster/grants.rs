@@ -144,6 +144,7 @@ impl Cluster {
                 oldest.0
             };
         }
+        self.close_planned_jobs(id, index);
     }
 
     /// Returns the log index of the newest entry in any feed.

@@ -38,7 +38,7 @@ impl Cluster {
 }
 
 impl Job {
-    fn reuse(&mut self, ranges: &[ReusedRange], oldest_us: u64) {
+    pub(super) fn reuse(&mut self, ranges: &[ReusedRange], oldest_us: u64) {
         for of_segment in ranges.chunk_by(|one, next| one.segment_uuid == next.segment_uuid) {
             let tasks: Vec<Range<u64>> = of_segment.iter().map(ReusedRange::tasks).collect();
             self.segments.add(FileId::from(of_segment[0].segment_uuid), tasks);
@@ -51,7 +51,9 @@ impl Job {
             }
             self.state = JobState::Running;
         }
-        self.added.reused_count = Some(self.done.len());
-        self.added.oldest_us = oldest_us;
+        let count: u64 = ranges.iter().map(|range| range.task_count).sum();
+        *self.added.reused_count.get_or_insert(0) += count;
+        let known = [self.added.oldest_us, oldest_us].into_iter().filter(|time_us| *time_us > 0);
+        self.added.oldest_us = known.min().unwrap_or(0);
     }
 }

@@ -83,7 +83,7 @@ impl Cluster {
             job: Some(id),
             name: job.name.clone(),
             owner: job.owner.clone(),
-            files: [files_of(&job.record), checkpoints].concat(),
+            files: [files_of(&job.record), checkpoints, job.growth.files().collect()].concat(),
             segments: outcomes.chain(logs).filter(|(file, _)| !file.is_nil()).collect(),
             replaced,
         }

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::logic::replicated::work::attempt_logs::Log;
 use crate::logic::replicated::work::checkpoints::{Checkpoint, Key};
+use crate::logic::replicated::work::growth::Growth;
 use crate::logic::replicated::work::jobs::{Added, Job};
 
 /// The key of a setting: the time for an undo, in periods of garbage collection.
@@ -92,6 +93,23 @@ impl Trash {
         self.entries.len() < count
     }
 
+    /// Returns what the encodings of its jobs lack, by the log index of their removal.
+    pub(crate) fn growths(&self) -> Vec<(LogIndex, &Growth)> {
+        let growths = self.entries.iter().filter_map(|((index, _), removed)| match &removed.item {
+            Item::Job(removed) => Some((*index, &removed.job.growth)),
+            Item::Name { .. } => None,
+        });
+        growths.filter(|(_, growth)| **growth != Growth::default()).collect()
+    }
+
+    pub(crate) fn restore_growth(&mut self, index: LogIndex, growth: Growth) {
+        if let Some(Removed { item: Item::Job(removed), .. }) =
+            self.entries.get_mut(&(index, String::new()))
+        {
+            Arc::make_mut(removed).job.growth = growth;
+        }
+    }
+
     /// Returns the files that garbage collection must spare.
     pub(crate) fn files(&self) -> Vec<NamedFile> {
         let mut files = Vec::new();
@@ -107,6 +125,7 @@ impl Trash {
                     files.extend(outcomes.chain(logs).filter(|file| !file.is_nil()).map(segment));
                     files.extend(removed.checkpoints.iter().map(|(_, saved)| saved.tree));
                     files.extend(&removed.files);
+                    files.extend(removed.job.growth.files());
                 }
             }
         }

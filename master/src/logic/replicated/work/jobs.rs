@@ -11,11 +11,13 @@ use node::logic::ranges::without;
 use proto::description::{FullDescription, MAX_LOST_ATTEMPTS, Options};
 use proto::ids::{Epoch, JobId, LogIndex};
 use proto::messages::job::JobSubmit;
+use proto::messages::open::Closing;
 use proto::messages::task::AttemptRange;
 use proto::record::Record;
 use proto::status::{Cause, JobState, TaskState, Verdict};
 use serde::{Deserialize, Serialize};
 
+use super::growth::Growth;
 use super::submissions::Resolved;
 use super::tasks::{RangeMap, TaskSet, outside};
 use crate::logic::replicated::applying::commands::{Digest, ReportedRange};
@@ -67,7 +69,7 @@ pub struct Job {
     pub name: String,
     /// The human-readable name of the submitter.
     pub owner: String,
-    /// The number of tasks.
+    /// The number of tasks. It grows while the job is open.
     pub task_count: u64,
     /// The number of times that a failed task is retried.
     pub retries: u32,
@@ -119,6 +121,8 @@ pub struct Job {
     /// The state that format 4 has added.
     #[serde(skip)]
     pub added: Added,
+    #[serde(skip)]
+    pub growth: Growth,
 }
 
 /// The value of [`Added::ready_us`] while a job has never been able to start.
@@ -214,6 +218,7 @@ impl Job {
             segments: SegmentList::default(),
             is_waiting: false,
             added: Added::default(),
+            growth: Growth::default(),
         }
     }
 
@@ -439,11 +444,11 @@ impl Job {
         }
         let failed = self.failed_count();
         let too_many = self.max_fails.is_some_and(|bound| failed > bound);
-        if self.left_count() > 0 && !too_many {
+        if (self.left_count() > 0 || self.growth.closing == Closing::Open) && !too_many {
             return false;
         }
         let state = match (failed, self.added.cancelled.len()) {
-            (0, 0) => JobState::Done,
+            (0, 0) if self.growth.closing == Closing::Complete => JobState::Done,
             (0, _) => JobState::Cancelled,
             _ => JobState::Failed,
         };
@@ -456,6 +461,9 @@ impl Job {
     pub fn end(&mut self, state: JobState, log_time_us: u64) {
         self.state = state;
         self.finished_us = log_time_us;
+        if self.growth.closing == Closing::Open {
+            self.growth.closing = Closing::CutShort;
+        }
         for (tasks, attempts) in std::mem::take(&mut self.attempts).iter() {
             remember(&mut self.earlier, tasks, attempts.ended());
         }

@@ -6,6 +6,7 @@ pub(crate) mod checkpoints;
 pub(crate) mod dependencies;
 pub(crate) mod expiry;
 pub mod grants;
+pub mod growth;
 pub(crate) mod job_status;
 pub mod jobs;
 pub(crate) mod limited;

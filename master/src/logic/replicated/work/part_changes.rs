@@ -1,5 +1,6 @@
-//! The handlers of the changes in `proto::messages::part` and `proto::messages::checkpoint`.
+//! The handlers of the changes in `proto::messages::part`, `checkpoint` and `open`.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use proto::description::Labels;
 use proto::ids::JobId;
 use proto::limits::{ERROR_TEXT_BYTES, NAME_BYTES, TASKS_PER_JOB};
 use proto::messages::checkpoint::CheckpointSave;
+use proto::messages::open::{AppendedTasks, TaskAppend};
 use proto::messages::part::{
     JobLabel, JobReuse, JobTrouble, RetryTasks, ReuseSubmit, ReusedRange, TaskCancel, TaskRange,
 };
@@ -37,11 +39,8 @@ pub(crate) fn submit(record: &Record<'_>) -> Result<Change, RecordError> {
     let (outer, [inner, ranges]) = record.open::<ReuseSubmit, 2>()?;
     let (submit, canonical) = canonical(&Record::first(inner)?)?;
     let ranges = items_of::<ReusedRange>(ranges).unwrap_or_default().to_vec();
-    let is_valid = ranges.len() <= ReusedRange::PER_JOB
-        && ranges.iter().all(|it| it.task_count > 0 && it.segment_uuid.value() != 0)
-        && ranges.is_sorted_by(|one, next| one.tasks().end <= next.tasks().start)
-        && ranges.last().is_none_or(|last| last.tasks().end <= submit.task_count);
-    if !is_valid {
+    if !are_valid(&ranges) || ranges.last().is_some_and(|last| last.tasks().end > submit.task_count)
+    {
         return Err(RecordError::Part { message_type: record.message_type(), part: "runs" });
     }
     Ok(Box::new(move |cluster, entry| {
@@ -59,6 +58,33 @@ pub(crate) fn submit(record: &Record<'_>) -> Result<Change, RecordError> {
             ),
             Err(refusal) => refusal,
         }
+    }))
+}
+
+fn are_valid(ranges: &[ReusedRange]) -> bool {
+    ranges.len() <= ReusedRange::PER_JOB
+        && ranges.iter().all(|it| it.task_count > 0 && it.segment_uuid.value() != 0)
+        && ranges.is_sorted_by(|one, next| one.tasks().end <= next.tasks().start)
+}
+
+pub(crate) fn append(record: &Record<'_>) -> Result<Change, RecordError> {
+    let (append, [jobs, ranges]) = record.open::<TaskAppend, 2>()?;
+    let wrong = |part| RecordError::Part { message_type: record.message_type(), part };
+    let mut ranges = items_of::<ReusedRange>(ranges).unwrap_or_default();
+    let mut seen = BTreeSet::new();
+    let mut additions = Vec::new();
+    for added in items_of::<AppendedTasks>(jobs).unwrap_or_default() {
+        if !seen.insert(JobId::from(added.job_uuid)) || added.closing().is_none() {
+            return Err(wrong("jobs"));
+        }
+        let split = ranges.split_at_checked(added.run_count as usize);
+        let (own, rest) = split.filter(|(own, _)| are_valid(own)).ok_or(wrong("runs"))?;
+        additions.push((*added, own.to_vec()));
+        ranges = rest;
+    }
+    Ok(of_job(append.job_uuid, move |cluster, id, entry| {
+        authorize_worker(cluster, id, entry)?;
+        cluster.append(&append, &additions, entry)
     }))
 }
 

@@ -21,7 +21,9 @@ pub(super) fn list(query: &DemandQuery, cluster: &Cluster, around: &QueryContext
     for (_, id) in open.by_ref().take(JOBS) {
         let job = &cluster.jobs[id];
         let unfinished = job.startable_count();
-        if unfinished == 0 {
+        // Any worker that comes for the tasks of a flow also runs its planner.
+        let has_tasks = |id| cluster.jobs.get(id).is_some_and(|job| job.startable_count() > 0);
+        if unfinished == 0 || job.growth.planned_jobs.iter().any(has_tasks) {
             continue;
         }
         let Some(full) = job.description() else { continue };

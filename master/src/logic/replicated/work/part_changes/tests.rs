@@ -4,13 +4,14 @@ use consensus::StateMachine;
 use proto::description::{After, FullDescription, JobDescription, Noop, Options, Retry, Runtime};
 use proto::ids::{FileId, LogIndex, NodeId, RequestId};
 use proto::messages::job::JobSubmit;
+use proto::messages::open::Closing;
 use proto::record::encode;
 use proto::status::{Cause, JobState, ProgramKind, TaskState};
 use proto::wire::bytes_of;
 
 use super::*;
 use crate::logic::replicated::applying::commands::{
-    ClientChange, Command, ReportedRange, RequestKey,
+    ClientChange, Command, JobChange, ReportedRange, RequestKey,
 };
 use crate::logic::replicated::work::grants::{FeedEntry, OPEN_GRANTS};
 use crate::logic::replicated::work::retention::RETENTION_US;
@@ -331,4 +332,71 @@ fn a_reusing_job_that_format_5_has_refused_stays_refused_in_a_replay() {
         "the job has setting 36, which this version of Remuda does not know: upgrade the cluster";
     assert_eq!(apply(5), (Output::refused(ErrorCode::Invalid, text), 0));
     assert_eq!(apply(6).1, 1);
+}
+
+impl Masters {
+    /// Makes a round of planner 9 that gives job 1 some tasks and a page. Returns false if it is refused.
+    fn append(&mut self, round_count: u64, task_count: u64, kept: u64, closing: Closing) -> bool {
+        let added = AppendedTasks {
+            job_uuid: JobId(1).to_wire(),
+            task_count,
+            kept_page_count: kept,
+            page_uuid: FileId(100 + u128::from(round_count)).to_wire(),
+            closing: closing as u8,
+            ..AppendedTasks::default()
+        };
+        let append =
+            TaskAppend { job_uuid: JobId(9).to_wire(), round_count, ..TaskAppend::default() };
+        let change = ClientChange::Message { record: encode(&append, &[bytes_of(&[added]), b""]) };
+        let index = self.cluster.applied.next();
+        let key = RequestKey {
+            client: NodeId(index.0.into()),
+            request: RequestId(1),
+            session_index: index,
+        };
+        let output = self.cluster.apply(index, self.now_us, Command::Client(key, change));
+        self.cluster.check_invariants();
+        !matches!(output, Output::Refused { .. })
+    }
+
+    fn with_open_job() -> Masters {
+        let mut masters = Masters::new();
+        masters.submit(9, 1, |_, options| options.planned_jobs = vec![JobId(1)]);
+        masters.submit(1, 5, |_, options| options.first_task_count = Some(1));
+        masters.after(2, 1, "reader");
+        masters.end(1, 0..1, 0);
+        masters
+    }
+}
+
+#[test]
+fn an_open_job_takes_each_round_once_and_ends_only_when_it_is_closed() {
+    let mut masters = Masters::with_open_job();
+    assert!(masters.append(0, 2, 0, Closing::Open));
+    for (round_count, task_count, kept) in [(0, 1, 1), (2, 1, 1), (1, 3, 1), (1, 1, 2)] {
+        assert!(!masters.append(round_count, task_count, kept, Closing::Open));
+    }
+    masters.end(1, 1..3, 0);
+    assert!(masters.waits(2));
+    assert!(masters.append(1, 1, 0, Closing::Complete) && !masters.append(2, 1, 1, Closing::Open));
+    masters.end(1, 3..4, 0);
+    assert!(!masters.waits(2));
+    let keepers = masters.cluster.keepers().keepers;
+    assert_eq!(Vec::from_iter(keepers[1].files.iter().map(|it| it.file)), [FileId(101)]);
+    masters.pass(0);
+}
+
+#[test]
+fn a_job_that_its_planner_has_left_open_is_never_done_and_keeps_its_pages_in_the_trash() {
+    let mut masters = Masters::with_open_job();
+    assert!(masters.append(0, 1, 0, Closing::Open));
+    masters.ask(ClientChange::Cancel { job: JobId(9) });
+    assert!(!masters.append(1, 1, 1, Closing::Open));
+    masters.end(1, 1..2, 0);
+    assert_eq!(masters.cluster.jobs[&JobId(1)].state, JobState::Cancelled);
+    assert!(masters.waits(2));
+    masters.ask(ClientChange::Cancel { job: JobId(2) });
+    masters.ask(ClientChange::Change { job: JobId(1), change: JobChange::Forget });
+    assert_eq!(masters.pass(0), [2, 9]);
+    assert!(masters.cluster.trash.files().iter().any(|it| it.file == FileId(100)));
 }
