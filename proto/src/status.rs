@@ -487,6 +487,8 @@ wire_enum! {
         RetryDelay = 27 "retry_delay",
         /// Cancelled tasks in place have not stopped yet; the text is the UUID of their job.
         Stopping = 28 "stopping",
+        /// The job is a step of a flow, and may get further tasks.
+        Open = 29 "open",
     }
 }
 

@@ -218,7 +218,9 @@ impl Client {
         let is_followed = |job: &JobId| options.after_each.contains(job);
         let mut running = options.after.clone();
         running.retain(|it| is_followed(&it.job));
-        for job in options.needed_jobs().filter(|it| !is_followed(it)) {
+        // The task of a flow exists only once its inputs do.
+        let may_lack = |job: &JobId| !is_followed(job) && !options.read_jobs.contains(job);
+        for job in options.needed_jobs().filter(may_lack) {
             match self.whole(job) {
                 Ok(whole) if whole.summary().state.is_final() => {}
                 Ok(_) => running.push(After { job, is_any_end: true }),

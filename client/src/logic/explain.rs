@@ -172,7 +172,8 @@ fn pressing(reason: Reason) -> u8 {
         Reason::NearInputs => 17,
         Reason::FarFromInputs => 18,
         Reason::Retried => 19,
-        Reason::Finished => 20,
+        Reason::Open => 20,
+        Reason::Finished => 21,
     }
 }
 

@@ -70,11 +70,22 @@ impl Selection {
 
     /// Returns a job, or that of a step. If a step has kept running tasks of earlier runs, it is the one with most.
     pub(crate) fn job(&self, text: &str) -> Result<Job, Failure> {
-        let mut jobs = Vec::from_iter(self.tasks(text)?.into_iter().flatten().map(|task| task.job));
+        let tasks = match self.tasks(text) {
+            Ok(tasks) => tasks,
+            Err(failure) => return self.empty_job(text)?.ok_or(failure),
+        };
+        let mut jobs = Vec::from_iter(tasks.into_iter().flatten().map(|task| task.job));
         jobs.sort();
         match jobs.chunk_by(PartialEq::eq).max_by_key(|equal| equal.len()) {
             Some(most) => Ok(self.cluster.job_with_id(most[0])),
             None => job_to_read(&self.cluster, text),
         }
+    }
+
+    /// Returns the job of a step that has no task.
+    fn empty_job(&self, name: &str) -> Result<Option<Job>, Failure> {
+        let Some(flow) = &self.flow else { return Ok(None) };
+        let step = flow.run().status()?.steps.into_iter().find(|step| step.name == name);
+        Ok(step.and_then(|step| Some(self.cluster.job_with_id(*step.jobs.last()?))))
     }
 }

@@ -72,7 +72,7 @@ fn list(job: &Job, flags: &Tasks) -> Result<(), Failure> {
             Code::TaskState,
             &format!(
                 "{count} of the queued tasks are running now: remuda tasks {} --running",
-                flags.job
+                job.id()
             ),
         );
     }

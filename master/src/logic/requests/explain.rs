@@ -10,6 +10,7 @@ use node::logic::explanations::{Capacity, TaskReason, explain_reply};
 use proto::description::{ALL_CPUS, DEFAULT_CPU_MILLI, JobDescription};
 use proto::ids::JobId;
 use proto::messages::job::JobSubmit;
+use proto::messages::open::Closing;
 use proto::record::Records;
 use proto::status::Reason;
 
@@ -39,7 +40,10 @@ pub fn explain(
         reasons.push(TaskReason::new(Reason::NoLeader, asked.start, length(&asked)));
     }
     let unfinished = why(Reason::After, job, &asked);
+    let is_open = task.is_none() && job.growth.closing == Closing::Open;
+    reasons.extend(is_open.then(|| TaskReason::new(Reason::Open, asked.end, 0)));
     match &unfinished {
+        None if is_open => {}
         None => explain_final(job, &asked, &mut reasons),
         Some(_) => explain_unfinished(cluster, id, job, around, &asked, &mut reasons),
     }

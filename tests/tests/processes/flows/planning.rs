@@ -97,3 +97,17 @@ fn a_cancelled_planner_closes_the_steps_and_the_next_run_goes_on() {
         "\"tasks\":0\nshort\nincomplete\na\na\n",
     );
 }
+
+#[test]
+fn a_running_flow_is_inspected_and_retried_while_a_step_has_no_task() {
+    prints(
+        r#"step first "until [ {s} = a -o -e $top/go ]; do sleep 0.1; done" 'param = "s=a,b"'
+        step second "test -e $top/ok" 'rows = "first"' 'after-each = "first"'; step all true 'after = "second"'
+        remuda submit --file f.toml; until remuda status --file f.toml | grep -q 'exit code 1'; do sleep 0.1; done
+        for command in tasks report; do remuda $command --file f.toml >&2; done
+        remuda explain --file f.toml all --json | grep -o '"open"'
+        touch $top/ok; remuda wait $(remuda retry $(job second) --failed); touch $top/go
+        remuda wait --file f.toml || flow"#,
+        "\"open\"\n",
+    );
+}

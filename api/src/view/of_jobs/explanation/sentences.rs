@@ -49,6 +49,9 @@ impl Sentences<'_> {
                 Some(state) => format!("the job waits for job {text}, which is {state}"),
                 None => format!("the job waits for job {text} to finish"),
             },
+            Reason::Open => {
+                "it is a step of a flow, and gets each task when the tasks that this reads have ended".into()
+            }
             Reason::Stopping => format!(
                 "the job waits until the cancelled tasks of job {text} have stopped, because they run in place"
             ),
