@@ -3350,6 +3350,8 @@ enum remuda_reason {
     REMUDA_REASON_RETRY_DELAY = 27,
     /* Cancelled tasks in place have not stopped yet; the text is the UUID of their job. */
     REMUDA_REASON_STOPPING = 28,
+    /* The job is a step of a flow, and may get further tasks. */
+    REMUDA_REASON_OPEN = 29,
 };
 
 enum remuda_block_kind {

@@ -113,7 +113,13 @@ def add_lanes(count: int, has_peer: bool, rounds: int) -> LaneRuns:
         for sample in range(rounds):
             add_lane(sample, LANES)
             plan = run("remuda", *command, "--dry-run").stdout
-            assert re.findall(r"(\d+) (?:to|may) run", plan) == ["1", "1", str(REGIONS), "1", "1"], plan
+            assert re.findall(r"(\d+) (?:to|may) run", plan) == [
+                "1",
+                "1",
+                str(REGIONS),
+                "1",
+                "1",
+            ], plan
             runs.append(run("remuda", *command))
             if has_peer:
                 peers.append(run_snakemake("--forcerun", f"merge/s{sample}"))

@@ -154,6 +154,10 @@ pub(super) fn read_earlier(
             if record.is_of_format_5 && row.lacks_failed {
                 continue;
             }
+            let is_at_same_place = earlier
+                .by_key
+                .get(&row.key)
+                .is_some_and(|newer| newer.title == row.title && newer.step.0 == record.step.name);
             if earlier.wants(row.key, row.token) {
                 let mut task = without_job(&record, &step, row);
                 if let Some(address) = row.address() {
@@ -166,6 +170,8 @@ pub(super) fn read_earlier(
                     job.iter().for_each(|job| job.describe(address, history, &mut task));
                 }
                 earlier.add(row.key, task);
+            } else if is_at_same_place {
+                continue;
             }
             earlier.add_place(place_of(&record.step.name, &row.title), row.key);
         }

@@ -8,6 +8,7 @@
 
 pub(super) mod earlier;
 mod inputs;
+mod resolution;
 pub(super) mod round;
 mod rows;
 pub(super) mod summary;
@@ -26,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use template::placeholders::names;
 
 use self::earlier::{Decided, Decision, EarlierTasks, NewTask, Reason, StepTerms, hash_of};
-use self::inputs::{Inputs, Resolution};
+use self::resolution::{Inputs, Resolution, Wait};
 use super::files::StoredFiles;
 use super::parts::Naming;
 use super::recipe::Fate;
@@ -124,15 +125,6 @@ struct Task {
     pending: Option<(Decision, Inputs)>,
 }
 
-/// A row is looked at again only when this has changed.
-#[derive(Clone, Copy)]
-struct Wait {
-    step: usize,
-    /// `None` for the step's table.
-    task: Option<usize>,
-    version: u64,
-}
-
 impl Planner {
     pub(super) fn new(flow: Flow, earlier: EarlierTasks) -> Planner {
         let mut progress = Vec::from_iter(flow.steps.iter().map(|_| Progress::default()));
@@ -180,11 +172,34 @@ impl Planner {
                 Entry::Closed => self.progress[position].is_closed = true,
             }
         }
-        for task in 0..self.tasks.len() {
-            if self.tasks[task].end.is_none() && self.address_of(task).is_some() {
-                self.set_running(task, true);
-                self.await_end(task);
+        // Only an output that is made again can change the inputs of a row that is decided.
+        let mut may_change = Vec::new();
+        for step in &self.flow.steps {
+            let is_temporary = |source: usize| self.flow.terms[source].is_temporary;
+            may_change
+                .push(step.sources().any(|source| is_temporary(source) || may_change[source]));
+        }
+        for index in 0..self.tasks.len() {
+            let task = &mut self.tasks[index];
+            let Some(record) = &task.record else { continue };
+            task.is_current = !may_change[task.step];
+            // A result that was reused is read only if an undecided row needs it.
+            if record.follows_execution || !task.is_current {
+                self.read_end(index);
             }
+        }
+    }
+
+    /// Returns true if it neither knows nor awaits the end of a task, which an earlier round has added.
+    fn is_unread(&self, index: usize) -> bool {
+        let task = &self.tasks[index];
+        task.end.is_none() && !task.is_running && self.address_of(index).is_some()
+    }
+
+    fn read_end(&mut self, index: usize) {
+        if self.is_unread(index) {
+            self.set_running(index, true);
+            self.await_end(index);
         }
     }
 
@@ -311,6 +326,10 @@ impl Planner {
         };
         let wait = match resolution {
             Resolution::Waits(wait) => Some(wait),
+            Resolution::Unread(sources) => {
+                sources.iter().for_each(|source| self.read_end(*source));
+                sources.last().map(|last| self.wait_for(self.tasks[*last].step, Some(*last)))
+            }
             Resolution::Ready(inputs) => self.decide_with(index, row, inputs),
             Resolution::Absent(absence) => {
                 self.set_absent(index, row, absence);

@@ -49,7 +49,7 @@ pub(super) struct StepRecord {
     pub(super) is_of_format_5: bool,
     pub(super) is_closed: bool,
     pub(super) traces: BTreeMap<FileId, Vec<u8>>,
-    by_id: BTreeMap<u128, RowRecord>,
+    by_id: BTreeMap<u128, Box<RowRecord>>,
 }
 
 #[derive(Debug)]
@@ -118,14 +118,15 @@ impl StepRecord {
             .for_each(|entry| record.take(entry));
         if record.is_of_format_5 {
             record.details.row_count = (!step.has_late_rows).then_some(old_tasks.len() as u64);
-            record.by_id = (0..).zip(rows_of_format_5(client, step, old_tasks)?).collect();
+            let rows = rows_of_format_5(client, step, old_tasks)?;
+            record.by_id = (0..).zip(rows.into_iter().map(Box::new)).collect();
         }
         Ok(record)
     }
 
     fn take(&mut self, entry: Entry) {
         match entry {
-            Entry::Row(row) => _ = self.by_id.insert(row.id, *row),
+            Entry::Row(row) => _ = self.by_id.insert(row.id, row),
             Entry::Withdrawn(id) => _ = self.by_id.remove(&id),
             Entry::Trace(part, bytes) => _ = self.traces.insert(part, bytes),
             Entry::Closed => self.is_closed = true,
@@ -134,7 +135,7 @@ impl StepRecord {
 
     /// Returns the rows that are decided, in any order.
     pub(super) fn rows(&self) -> impl ExactSizeIterator<Item = &RowRecord> {
-        self.by_id.values()
+        self.by_id.values().map(Box::as_ref)
     }
 
     pub(super) fn sorted_rows(&self) -> Vec<&RowRecord> {

@@ -301,6 +301,9 @@ impl Table {
 
     /// Returns the few of the `candidates` that tell these rows apart. It prefers the earlier ones.
     pub(super) fn naming_columns(&self, rows: &[usize], candidates: &[usize]) -> Vec<usize> {
+        if rows.len() < 2 {
+            return Vec::new();
+        }
         let count = |columns: &[usize]| {
             BTreeSet::from_iter(rows.iter().map(|row| self.cells(*row, columns))).len()
         };

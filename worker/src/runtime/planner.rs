@@ -5,6 +5,7 @@
 mod arrivals;
 mod child;
 mod rounds;
+mod stop;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,6 +21,7 @@ use proto::time::Duration;
 use self::arrivals::Arrivals;
 use self::child::Child;
 use self::rounds::Rounds;
+use self::stop::Stop;
 use super::cancel::Cancel;
 use super::context::RuntimeContext;
 use super::error::RunError;
@@ -35,23 +37,6 @@ const REFUSALS: u32 = 10;
 
 /// The longest pause after a round that took long to plan.
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-
-/// The reason why planning stops, or begins again.
-enum Stop {
-    Cancelled,
-    /// These keys have no earlier results after all.
-    Lost(Vec<u128>),
-    /// With the reason for the user.
-    Failed(String),
-    Cluster(ClientError),
-    Process(io::Error),
-}
-
-impl From<ClientError> for Stop {
-    fn from(error: ClientError) -> Stop {
-        Stop::Cluster(error)
-    }
-}
 
 struct Attempt<'a> {
     context: &'a RuntimeContext,

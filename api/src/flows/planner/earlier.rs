@@ -206,11 +206,13 @@ impl EarlierTasks {
         }
     }
 
-    /// Forgets the tasks that are of no use to some steps.
+    /// Forgets the tasks that a row has got, and those that are of no use to some steps.
     pub(in crate::flows) fn keep_only_for(&mut self, steps: &BTreeSet<usize>) {
         let is_of_use =
             |task: &EarlierTask| task.verdicts.iter().any(|it| steps.contains(&it.step));
-        self.by_key.retain(|_, task| task.checkpoint.is_some() || is_of_use(task));
+        self.by_key.retain(|key, task| {
+            task.checkpoint.is_some() || is_of_use(task) && !self.taken.contains(key)
+        });
         self.by_place.retain(|_, key| self.by_key.contains_key(key));
         self.by_title.retain(|_, keys| keys.iter().any(|key| self.by_key.contains_key(key)));
     }

@@ -5,49 +5,15 @@ use client::{OutputMatch, StepResult};
 use proto::flow::{InputKind, InputRule, Outcome, Skip, StoredFile, is_build_file};
 use proto::segment::Output;
 
+use super::Planner;
 use super::earlier::hash_of;
-use super::{Planner, Wait};
+use super::resolution::{InputFile, InputSource, Inputs, Resolution, Wait};
 use crate::error::Error;
 use crate::flows::parts::{Content, Part, Parts, TaskRef};
 use crate::flows::recipe::Fate;
 use crate::flows::record::{Absence, RowState};
 use crate::flows::step::{ROWS_INPUT, Step};
 use crate::flows::table::Role;
-
-pub(super) enum Resolution {
-    Waits(Wait),
-    Absent(Absence),
-    Ready(Inputs),
-}
-
-#[derive(Default)]
-pub(super) struct Inputs {
-    /// One list for each rule.
-    pub(super) files: Vec<Vec<InputFile>>,
-    pub(super) row_key: u128,
-    /// The tasks among its sources whose outputs cannot be read now.
-    pub(super) dropped: Vec<usize>,
-    /// See `RowRecord` for these.
-    pub(super) follows_execution: bool,
-    pub(super) are_of_format_5: bool,
-    pub(super) lacks_failed: bool,
-    pub(super) skips: Vec<Skip>,
-    pub(super) descriptions: Vec<String>,
-}
-
-pub(super) struct InputFile {
-    pub(super) folder: String,
-    pub(super) source: InputSource,
-}
-
-pub(super) enum InputSource {
-    /// The text that names a file of the flow.
-    Stored(String),
-    Output {
-        task: usize,
-        path: Vec<u8>,
-    },
-}
 
 /// What a row is to one that needs it.
 pub(super) enum Source<'a> {
@@ -107,6 +73,14 @@ impl Planner {
         }
     }
 
+    /// Returns the task of a row, if the planner has yet to ask for its result.
+    pub(super) fn unread(&self, TaskRef { step, row }: TaskRef) -> Option<usize> {
+        if self.flow.steps[step].fates.contains_key(&row) {
+            return None;
+        }
+        Some(self.progress[step].tasks[row]).filter(|index| self.is_unread(*index))
+    }
+
     pub(super) fn resolve(&self, position: usize, row: usize) -> Resolution {
         let step = &self.flow.steps[position];
         let is_stored = &mut |text: &str, _| match self.flow.files.by_text.contains_key(text) {
@@ -121,6 +95,11 @@ impl Planner {
             Ok(all) => all,
             Err(error) => return Resolution::Absent(refused(&error)),
         };
+        let unread =
+            Vec::from_iter(all.iter().flatten().filter_map(|part| self.unread(part.task?)));
+        if !unread.is_empty() {
+            return Resolution::Unread(unread);
+        }
         let rules = || step.inputs.iter().map(|input| &input.rule);
         // Tasks mostly end in their order, so waiting for the last one saves most looks.
         for (rule, parts) in rules().zip(&all).rev() {

@@ -8,7 +8,7 @@ use proto::messages::open::Closing;
 
 use super::Planner;
 use super::earlier::Decision;
-use super::inputs::{InputFile, InputSource, Inputs};
+use super::resolution::{InputFile, InputSource, Inputs};
 use crate::flows::record::{Entry, RowState, StepEntry};
 use crate::flows::table::Role;
 

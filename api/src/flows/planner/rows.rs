@@ -19,11 +19,13 @@ use crate::flows::rows;
 use crate::flows::table::{Cells, Table};
 
 /// What the making of one table asks for, and remembers.
+#[derive(Default)]
 struct Findings {
     expanded: BTreeMap<(usize, u128), Result<Cells, Absence>>,
     wanted: Vec<WantedFile>,
     /// The tasks whose dropped outputs have no digests.
     needed: Vec<usize>,
+    unread: Vec<usize>,
 }
 
 impl Planner {
@@ -49,7 +51,7 @@ impl Planner {
     fn build(&mut self, position: usize) -> Result<()> {
         let mut step = self.flow.steps[position].clone();
         let expanded = std::mem::take(&mut self.expanded);
-        let mut findings = Findings { expanded, wanted: Vec::new(), needed: Vec::new() };
+        let mut findings = Findings { expanded, ..Findings::default() };
         let mut expand = |expansion: &Expansion, table: &Table, row| {
             self.expand(position, expansion, (table, row), &mut findings)
         };
@@ -58,6 +60,7 @@ impl Planner {
         self.expanded = findings.expanded;
         self.wanted.extend(findings.wanted.into_iter().map(|file| (file.content, file)));
         findings.needed.into_iter().for_each(|task| self.need(task));
+        findings.unread.into_iter().for_each(|task| self.read_end(task));
         self.flow.steps[position] = step;
         self.progress[position].table_version += 1;
         if self.flow.steps[position].spec.is_on {
@@ -114,7 +117,9 @@ impl Planner {
             return Err(Fate::Absent(Absence::LeftOut { lacks_failed: false }));
         }
         let source_row = self.source_row(expansion, table, row)?;
-        let (index, made) = match self.source(TaskRef { step: expansion.source, row: source_row }) {
+        let source = TaskRef { step: expansion.source, row: source_row };
+        findings.unread.extend(self.unread(source));
+        let (index, made) = match self.source(source) {
             Source::Waits(_) => return Err(Fate::Waits(expansion.source)),
             Source::Absent(absence) => return Err(Fate::Absent(absence)),
             Source::Done(index, made) => (index, made),

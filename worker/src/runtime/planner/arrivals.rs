@@ -66,6 +66,8 @@ impl<'a> Arrivals<'a> {
             let job = self.jobs.entry(*job).or_default();
             job.tasks.insert(*task..task + 1);
             job.is_temporary |= is_temporary;
+            // It may have ended long ago.
+            job.has_news = true;
         }
     }
 
@@ -82,7 +84,7 @@ impl<'a> Arrivals<'a> {
             } else if clock.now() >= self.look_due {
                 self.look_due = clock.now() + LOOK_INTERVAL;
                 self.jobs.values_mut().for_each(|job| job.has_news = true);
-            } else {
+            } else if !self.jobs.values().any(|job| job.has_news) {
                 self.await_update(clock, cancel, &mut news)?;
             }
             for (id, job) in &mut self.jobs {

@@ -9,7 +9,7 @@ use proto::ids::JobId;
 use proto::messages::open::{AppendedTasks, PageEntry, TaskAppend};
 use proto::wire::bytes_of;
 
-use super::Stop;
+use super::stop::Stop;
 use crate::logic::job::JobSpec;
 
 /// A page of this size is merged with no other, because every worker would fetch it again.
