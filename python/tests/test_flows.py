@@ -22,7 +22,8 @@ import remuda
 
 PROGRAM = Path(sys.executable).with_name("remuda")
 SHAPES = ["temporary", "optional", "product", "filter", "pieces", "pair", "group"]
-EDITS = "lane sample content order command comment comment outside numbers switch none".split()
+EDITS = ["lane", "sample", "content", "order", "command", "outside", "numbers", "switch", "none"]
+EDITS += ["comment"] * 2
 
 
 @dataclasses.dataclass
