@@ -59,8 +59,9 @@ impl Step {
     }
 
     pub(super) fn select(&mut self) {
-        let (wanted, unwanted) = (self.recipe.wanted.as_ref(), self.recipe.unwanted.as_ref());
-        if wanted.or(unwanted).is_none() {
+        let wanted = self.recipe.wanted.as_ref();
+        let unwanted = self.recipe.unwanted.as_ref();
+        if wanted.is_none() && unwanted.is_none() {
             return;
         }
         let may_stay = |row: &usize| {

@@ -292,13 +292,11 @@ impl Graph {
         let Some((name, reference)) =
             text.split_once("=job:").filter(|(name, _)| !name.contains('='))
         else {
-            return rows::parameter(text, &step.table);
+            let (column, values) = rows::parameter(text, &step.table)?;
+            return Ok(Parameter::Values(column, values));
         };
         // This checks the name.
-        let Parameter::Values(column, _) = rows::parameter(&format!("{name}=any"), &step.table)?
-        else {
-            unreachable!("it has a value");
-        };
+        let (column, _) = rows::parameter(&format!("{name}=any"), &step.table)?;
         let reference = Reference::parse(reference)?;
         let source = self.step_source(step, &reference, None)?;
         let columns = vec![Column { known: Known::FromLine, ..column }];

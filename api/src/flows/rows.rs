@@ -6,7 +6,7 @@ use std::path::Path;
 use client::{Code, Notes, OutputMatch, TaskList};
 use template::placeholders::{self, Values};
 
-use super::recipe::{Expansion, Form, Parameter, REPETITION};
+use super::recipe::{Expansion, Form, REPETITION};
 use super::spec::tidy;
 use super::table::{Cell, Cells, Column, Known, Role, Table};
 use crate::error::{Error, Result};
@@ -126,14 +126,14 @@ pub(super) fn of_files(folder: &Path, patterns: &[String]) -> Result<Table> {
 }
 
 /// Reads `NAME=VALUES`.
-pub(super) fn parameter(text: &str, table: &Table) -> Result<Parameter> {
+pub(super) fn parameter(text: &str, table: &Table) -> Result<(Column, Cells)> {
     let (name, values) = crate::flags::parameter(text.as_ref())?;
     if values.is_empty() || BTreeSet::from_iter(&values).len() < values.len() {
         return Err(Error::invalid(format!("the parameter {name} has no values, or one twice")));
     }
     table.refuse_namesake(&name)?;
     let cells = values.iter().map(|value| vec![value.to_string_lossy().into()]);
-    Ok(Parameter::Values(key_column(&name, ""), cells.collect()))
+    Ok((key_column(&name, ""), cells.collect()))
 }
 
 /// Returns the cells for the files that a task has made. `known` are the values of its row in the pattern.
